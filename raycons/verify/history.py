@@ -31,9 +31,11 @@ from typing import Any
 import msgspec
 
 from raycons.errors import BadHistory
+from raycons.util.nesting import decode_json
 from raycons.verify.json_input import decode_fields, normalize, read_objects
 
 SHOWN_BYTES = 60  # the shown part of an invalid line
+MAX_DEPTH = 400  # of a line; the checker needs two of Python's 1,000 frames for each level
 
 
 class Operation(msgspec.Struct, frozen=True, rename={"returned": "return"}):
@@ -116,12 +118,12 @@ def read_history(
 
 def _parse_operation(number: int, line: bytes, operations: Collection[str]) -> Operation:
     try:
-        fields = decode_fields(line)
+        fields = decode_json(decode_fields, line, MAX_DEPTH)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         shown = line[:SHOWN_BYTES].decode(errors="backslashreplace")
         raise BadHistory(f"line {number}: not a JSON object ({error}): {shown!r}") from error
     except RecursionError as error:
-        raise _too_deep(number) from error
+        raise BadHistory(f"line {number}: {error}") from error
     try:
         _check_fields(fields, operations)
         normalize(fields)
@@ -131,13 +133,7 @@ def _parse_operation(number: int, line: bytes, operations: Collection[str]) -> O
             _check_key_value(operation, fields)
     except (ValueError, msgspec.ValidationError) as error:
         raise BadHistory(f"line {number}: {error}") from error
-    except RecursionError as error:
-        raise _too_deep(number) from error
     return operation
-
-
-def _too_deep(number: int) -> BadHistory:
-    return BadHistory(f"line {number}: nested too deeply to read")
 
 
 def _check_fields(fields: dict[str, Any], operations: Collection[str]) -> None:

@@ -115,6 +115,13 @@ def test_a_small_pickle_of_a_huge_value_is_cut_off() -> None:
     assert len(as_text(pickle.dumps(value), 200)) == 201
 
 
+@pytest.mark.parametrize("levels", [2000, 30_000])
+def test_a_deep_value_has_a_text(levels: int) -> None:
+    pickled = b"\x80\x04" + b"]" * levels + b"a" * (levels - 1) + b"."
+    for data in b"[" * levels + b"]" * levels, b"\x91" * levels + b"\xc0", pickled:
+        assert 0 < len(as_text(data, 50)) <= 51
+
+
 @given(st.sampled_from([b"", b"{", b"[" * 5000]), st.binary())
 def test_any_bytes_have_a_text(head: bytes, rest: bytes) -> None:
     assert len(as_text(head + rest, 50)) <= 51

@@ -95,12 +95,19 @@ def test_a_truncated_last_line_is_named(tmp_path: Path) -> None:
         read_history(path)
 
 
-@pytest.mark.parametrize("depth", [900, 100_000])
+@pytest.mark.parametrize("depth", [400, 900, 100_000])
 def test_a_line_nested_too_deeply_is_named(tmp_path: Path, depth: int) -> None:
     deep = "[" * depth + "]" * depth
     line = f'{{"client": 1, "op": "put", "key": "x", "value": {deep}, "call": 1, "return": null}}'
     with pytest.raises(BadHistory, match=r"^line 2: nested too deeply"):
         read_history(write(tmp_path / "deep", GOOD, line))
+
+
+@pytest.mark.parametrize(("begin", "end"), [("[", "]"), ('{"a":', "}")])
+def test_the_deepest_line_can_be_checked(tmp_path: Path, begin: str, end: str) -> None:
+    deep = begin * 399 + "1" + end * 399
+    line = f'{{"client": 1, "op": "get", "key": "x", "out": {deep}, "call": 1, "return": 2}}'
+    assert "not linearizable" in str(check(read_history(write(tmp_path / "deep", line)))).lower()
 
 
 def test_what_is_not_needed_may_be_missing(tmp_path: Path) -> None:

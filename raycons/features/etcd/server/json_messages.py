@@ -9,6 +9,7 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import FieldDescriptor
 
 from raycons.features.etcd.server.contract import Code, Status, StatusError
+from raycons.util.nesting import decode_json
 
 # Commas, brackets and quotes in one request. Each costs microseconds in which nobody else is
 # served; a transaction with the 3 times 128 parts that etcd allows has less than half of this.
@@ -40,14 +41,18 @@ def from_json(message_class: Any, text: bytes | bytearray) -> bytes:
     _check_marks(sum(text.count(mark) for mark in b',[{"'))
     message = message_class()
     try:
-        stripped = text.decode().lstrip(" \t\r\n")
-        value = _DECODER.raw_decode(stripped)[0] if stripped else None
+        value = decode_json(_first_value, text)
         if value is not None:
             _check(message.DESCRIPTOR, value)
             json_format.ParseDict(value, message, ignore_unknown_fields=True)
     except (ValueError, TypeError, OverflowError, RecursionError, json_format.Error) as error:
         raise BadJson(str(error)[:300]) from error
     return bytes(message.SerializeToString())
+
+
+def _first_value(text: bytes | bytearray) -> Any:
+    stripped = text.decode().lstrip(" \t\r\n")
+    return _DECODER.raw_decode(stripped)[0] if stripped else None
 
 
 def _check_marks(count: int) -> None:

@@ -115,6 +115,7 @@ def test_both_spellings_and_enums_by_name_or_number_are_read() -> None:
         *(b'{"version":%b}' % n for n in (b'"x"', b"1.5", b"1e999", b"NaN", b"9" * 30, b"[]")),
         *(b"7", b"[]", b"{", b"\xff", b'{"version":1,"lease":1}'),
         pytest.param(b"[" * 5000, id="deep"),
+        pytest.param(b'{"unknown":%b}' % (b"[" * 1022 + b"]" * 1022), id="deep and unknown"),
     ],
 )
 def test_nothing_mistyped_is_taken_for_something_else(compare: bytes) -> None:

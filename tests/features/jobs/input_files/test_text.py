@@ -198,6 +198,12 @@ def test_what_a_user_may_not_expect_is_logged(
         ("a.jsonl", b"null", "expected one JSON object per line"),
         ("a.jsonl", b'{"text": "Zo\xeb"}', "the byte 0xeb is not UTF-8"),
         ("a.jsonl", b'{"text": "\\ud800"}', "column 'text' has the type string"),
+        pytest.param(
+            "a.jsonl",
+            b'{"deep": %b}' % (b"[" * 1024 + b"]" * 1024),
+            "invalid JSON: nested too deeply; the limit is 1,024 levels",
+            id="deep",
+        ),
     ],
 )
 def test_a_malformed_line_fails_alone(tmp_path: Path, name: str, line: bytes, cause: str) -> None:
@@ -288,3 +294,13 @@ def test_an_open_quote_and_an_endless_line_do_not_fill_the_memory(
 def test_line_ends_and_headers_from_windows_are_no_values(tmp_path: Path, content: str) -> None:
     rows = read(write(tmp_path / "a.csv", content))
     assert rows == [{"id": 1, "text": "a"}, {"id": 2, "text": "b\nc"}]
+
+
+@pytest.mark.parametrize("levels", [125, 400, 1023])
+@pytest.mark.parametrize(("begin", "end"), [("[", "]"), ('{"a": ', "}")])
+def test_a_column_that_is_too_deep_for_arrow_stays_json(
+    tmp_path: Path, begin: str, end: str, levels: int
+) -> None:
+    deep = begin * levels + "1" + end * levels
+    [row] = read(write(tmp_path / "a.jsonl", f'{{"deep": {deep}}}\n'))
+    assert json.loads(row["deep"]) == json.loads(deep)

@@ -14,6 +14,7 @@ import pyarrow as pa
 
 _MARK = b"raycons.json"
 _FEW_KEYS = 8  # so many are optional fields, however rare each is
+_MAX_TYPE_DEPTH = 124  # Arrow cannot read a stored type that is deeper
 
 
 def json_field(name: str) -> pa.Field:
@@ -76,16 +77,19 @@ def has_containers(values: Iterable[Any]) -> bool:
 
 
 def is_irregular(
-    values: Sequence[Any], known: pa.DataType | None, few_keys: float = _FEW_KEYS
+    values: Sequence[Any], known: pa.DataType | None, few_keys: float = _FEW_KEYS, depth: int = 0
 ) -> bool:
     """Whether, at any depth, values have different types or objects have free keys.
 
     Keys are free if the average object lacks most of them, including those of the `known` type.
+    Values that are too deep for an Arrow type also count.
     """
+    if depth > _MAX_TYPE_DEPTH:
+        return True
     kinds = {*map(type, values)} - {type(None)}
     if kinds == {list}:
         items = [item for each in values if each for item in each]
-        return is_irregular(items, getattr(known, "value_type", None), few_keys)
+        return is_irregular(items, getattr(known, "value_type", None), few_keys, depth + 1)
     if kinds != {dict}:
         return len(kinds) > 1 and kinds != {int, float}
     objects, by_key = [*filter(None, values)], defaultdict(list)
@@ -96,4 +100,6 @@ def is_irregular(
     keys = len({*by_key, *inner})
     if keys > few_keys and keys * len(objects) > 2 * sum(map(len, objects)):
         return True
-    return any(is_irregular(found, inner.get(key), few_keys) for key, found in by_key.items())
+    return any(
+        is_irregular(found, inner.get(key), few_keys, depth + 1) for key, found in by_key.items()
+    )

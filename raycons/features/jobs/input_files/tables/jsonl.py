@@ -23,6 +23,7 @@ from raycons.features.jobs.input_files.tables.text import (
     decoded,
     line_blocks,
 )
+from raycons.util.nesting import decode_json
 
 _EXPECTED = "expected one JSON object per line"
 _LONG_INTEGER = re.compile(rb"[:,\[]\s*-?\d{16}")  # which a float may not hold
@@ -291,8 +292,7 @@ class Inference:
     def add_values(self, file: JsonLinesFile, values: dict[str, list[Any]]) -> None:
         """Add these values of a file's keys to the sample."""
         for name, found in values.items():
-            # Half a surrogate in a key, or endless nesting: a bad row.
-            with contextlib.suppress(UnicodeError, RecursionError):
+            with contextlib.suppress(UnicodeError):  # half a surrogate in a key: a bad row
                 self._widen(file, name, found)
 
     def _widen(self, file: JsonLinesFile, name: str, values: Sequence[Any]) -> None:
@@ -351,9 +351,13 @@ def _common_field(name: str, before: pa.Field | None, values: Sequence[Any]) -> 
         return None
 
 
+def _decode(record: bytes) -> Any:
+    return _DECODER.decode(decoded(record).removeprefix("\ufeff"))  # see `cat a b`
+
+
 def _load(record: bytes) -> dict[str, Any]:
     try:
-        row = _DECODER.decode(decoded(record).removeprefix("\ufeff"))  # see `cat a b`
+        row = decode_json(_decode, record)
     except json.JSONDecodeError as error:
         cause = error.msg.removesuffix(" at")
         raise Malformed(f"invalid JSON at character {error.pos + 1}: {cause}") from None
