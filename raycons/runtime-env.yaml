@@ -4,17 +4,17 @@
 
 pip: # the project's dependencies, but for what Ray brings
   - caio>=0.12.10; sys_platform == 'linux'
-  - cloudpickle>=3.0
+  - cloudpickle>=3.1.2
   - cronsim>=2.7
   - h11>=0.16
   - hpack>=4.0
   - msgspec>=0.23
-  - numpy>=1.26
+  - numpy>=2.3.2
   - platformdirs>=4.0
-  - protobuf>=4.25 # Ray brings it, but accepts older ones
-  - psutil>=5.9.5
+  - protobuf>=5.29.1 # Ray brings it, but accepts older ones
+  - psutil>=7.1
   - rich>=13.7
-  - rocksdict>=0.3.24
+  - rocksdict>=0.3.28
   - sortedcontainers>=2.4
   - tzdata>=2024.1
   - uvloop>=0.23

@@ -5,7 +5,7 @@ import click
 from raycons.cli.output import Format, emit, fields
 from raycons.lab.bench.suite.bare_hosts import with_raycons
 
-PANDAS = "pandas>=2.2"  # for the tables of experiments and sweeps
+PANDAS = "pandas>=2.3.3"  # for the tables of experiments and sweeps
 
 
 @click.command()
