@@ -56,7 +56,8 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 import raycons.runtime.exit_hooks
-import raycons.runtime.forks  # noqa: F401 - sees each fork from now on
+import raycons.runtime.forks  # sees each fork from now on
+import raycons.runtime.serialization.iterators  # noqa: F401 - lets pickle store counters
 from raycons import errors
 from raycons.compatibility import importing
 from raycons.compatibility.moved import MOVED

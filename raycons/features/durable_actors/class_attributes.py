@@ -17,12 +17,17 @@ from typing import NamedTuple
 
 from raycons.features.durable_actors.codec import FIXED, StateCodec
 from raycons.features.durable_actors.maps import Map
+from raycons.runtime.serialization.iterators import is_refusal
 from raycons.runtime.serialization.pickles import dumps_by_name
 
 log = logging.getLogger(__name__)
 
 # A larger attribute is taken for a constant, because it would be pickled after each call.
 MAX_BYTES = 4 << 10
+
+# In place of the bytes of an attribute with an iterator that cannot be pickled. Calls fail then,
+# because nothing shows whether they advance it.
+UNSTORABLE = b""
 
 _ABSENT = object()
 
@@ -83,7 +88,7 @@ class ClassAttributes:
             if value is last and stored is None:
                 continue
             data = None if value is _ABSENT else self._encode(name, value, stored)
-            if data != stored or stored is None:
+            if data != stored or not stored:
                 changed[name] = data
         while self._dropped:
             del self._seen[self._dropped[-1]]
@@ -108,7 +113,7 @@ class ClassAttributes:
             if last is _ABSENT:
                 delattr(cls, attribute)
                 del self._seen[name]
-            elif stored is None:
+            elif not stored:
                 setattr(cls, attribute, last)
             else:
                 value = self._codec.loads(stored)
@@ -139,17 +144,21 @@ class ClassAttributes:
         try:
             dumps_by_name(value, MAX_BYTES)
             data = self._codec.dumps(value)
-        except Exception:  # noqa: BLE001  a large table, a lock, or a lambda
-            del self._seen[name]
-            self._constants[name] = cls, attribute, _length(value)
-        else:
-            self._seen[name] = _AttributeSnapshot(cls, attribute, value, data)
+        except Exception as error:  # noqa: BLE001  a large table, a lock, or a lambda
+            if not is_refusal(error):
+                del self._seen[name]
+                self._constants[name] = cls, attribute, _length(value)
+                return
+            data = UNSTORABLE
+        self._seen[name] = _AttributeSnapshot(cls, attribute, value, data)
 
     def _encode(self, name: str, value: object, stored: bytes | None) -> bytes | None:
         """The value's bytes; None if it cannot be stored, as a cache of connections."""
         try:
             data = self._codec.dumps_checked(value, stored)
         except Exception as error:  # noqa: BLE001  the user's classes may raise anything
+            if is_refusal(error):
+                return UNSTORABLE
             reason = str(error)
         else:
             if len(data) <= self._max_value_bytes:

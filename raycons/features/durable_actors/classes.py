@@ -2,12 +2,16 @@
 
 import inspect
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from raycons.errors import BadArgument
 from raycons.features.durable_actors.attributes import assigned_globals, builtin_base
 from raycons.features.user_functions.kinds import is_ray_actor_class
 from raycons.runtime.ray_internals.objects import ray_method_options
+from raycons.runtime.serialization.iterators import is_refusal
+from raycons.runtime.serialization.pickles import dumps_by_value
 
 log = logging.getLogger(__name__)
 
@@ -52,6 +56,24 @@ def check_class(kind: Any) -> None:
             kind.__name__,
             ",".join(outside),
         )
+
+
+@contextmanager
+def naming_attribute(kind: type) -> Iterator[None]:
+    """Raise BadArgument if the class cannot be pickled because of an iterator in an attribute."""
+    try:
+        yield
+    except TypeError:
+        for name, value in inspect.getmembers_static(kind, lambda it: not callable(it)):
+            try:
+                dumps_by_value(value)
+            except Exception as error:
+                if is_refusal(error) and not name.endswith("__"):
+                    raise BadArgument(
+                        f"{kind.__name__}.{name} cannot be sent to the actor ({error}): keep a "
+                        "list and an index instead"
+                    ) from error
+        raise
 
 
 def check_option(name: str, value: object) -> None:

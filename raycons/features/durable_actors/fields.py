@@ -8,7 +8,11 @@ from typing import Any
 
 from raycons.errors import BadArgument, NotApplied, OutcomeUnknown
 from raycons.features.durable_actors.attributes import ObjectAttributes
-from raycons.features.durable_actors.class_attributes import ClassAttributes, is_class_attribute
+from raycons.features.durable_actors.class_attributes import (
+    UNSTORABLE,
+    ClassAttributes,
+    is_class_attribute,
+)
 from raycons.features.durable_actors.codec import FIXED, StateCodec
 from raycons.runtime.serialization.unloadable import UnloadableField
 
@@ -82,6 +86,12 @@ class FieldTracker:
         attributes = self._attributes
         attributes.check_not_hidden()
         changed = self._shared.changes()
+        for name, stored in changed.items():
+            if stored == UNSTORABLE:
+                raise BadArgument(
+                    f"{self._label(name)} cannot be stored (of the iterators of itertools, only "
+                    "count can be pickled); nothing was changed: keep a list and an index instead"
+                )
         present = attributes.current()
         for name, value in present.items():
             if name[0] == "_" and not attributes.is_stored(name):

@@ -34,6 +34,7 @@ from raycons.features.durable_actors.classes import (
     check_class,
     check_option,
     method_options,
+    naming_attribute,
 )
 from raycons.features.durable_actors.edits import warn_if_edited
 from raycons.features.durable_actors.finding import find_host, running_host
@@ -192,6 +193,8 @@ class DurableClass[T]:
             raycons.connect(cluster)  # raises an error with the clusters that there are
         # With fewer, a call that waits for the one before it could keep that from starting.
         concurrency = max(CONCURRENCY, options.pop("max_concurrency", None) or 0)
+        with naming_attribute(kind):
+            revival = dumps_by_value(self._find_again)
         host = (
             _host_class()
             .options(
@@ -203,15 +206,7 @@ class DurableClass[T]:
                 max_task_retries=-1,
                 **{**options, "max_concurrency": concurrency},
             )
-            .remote(
-                cluster,
-                name,
-                kind,
-                version,
-                dumps_by_value(self._find_again),
-                *arguments,
-                **named,
-            )
+            .remote(cluster, name, kind, version, revival, *arguments, **named)
         )
         warn_if_edited(host, name, kind, version)
         names, calls = tuple(callable_methods(kind)), method_options(kind)

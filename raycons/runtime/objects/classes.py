@@ -17,6 +17,7 @@ from enum import Enum
 from typing import Any
 from weakref import WeakSet
 
+from raycons.runtime.serialization import iterators
 from raycons.runtime.serialization.bytecode import check_pickle_version
 from raycons.runtime.serialization.origins import MAIN, module_of
 
@@ -90,7 +91,7 @@ class ClassTable:
         if GLOBAL not in data:
             return pickle.loads(data)
         with self.reading():
-            return pickle.loads(data)
+            return (iterators.loads if iterators.may_contain_iterator(data) else pickle.loads)(data)
 
     @contextlib.contextmanager
     def reading(self) -> Iterator[None]:

@@ -26,6 +26,7 @@ from raycons.runtime.objects.classes import ClassTable, key_of
 from raycons.runtime.objects.digests import ATOMS, content_digest, fields_of
 from raycons.runtime.objects.member_code import ClassAttribute, MemberCode
 from raycons.runtime.objects.timers import Stored
+from raycons.runtime.serialization import iterators
 from raycons.runtime.serialization.round_trip import innermost_failing
 from raycons.runtime.state_machines.kv.objects import ClassInfo
 from raycons.runtime.user_code.by_value import PROTOCOL
@@ -106,9 +107,7 @@ def dump(
         pickler = ImagePickler(file, code, naming, value, completes=completes)
         doubtful = code.doubtful(attributes)
         pickler.dump((value, attributes, deleted, doubtful, code.decimal, timers, pickler.samples))
-        left_out = [
-            f"{code.by_key[at[0]].__name__}.{at[1]}" for at in changed if at not in attributes
-        ]
+        left_out = [_label(code, at) for at in changed if at not in attributes]
         return Dump(file.getvalue(), frozenset(pickler.names), pickler.digests, tuple(left_out))
 
     with code.running(), _naming_failure(value, code):
@@ -140,8 +139,11 @@ def load(
         def find_class(self, module: str, name: str) -> Any:
             return (replace and replace(module, name)) or super().find_class(module, name)
 
+    unpickler = Unpickler(_Reader(data))
     with table.reading():
-        return Contents(*Unpickler(_Reader(data)).load())
+        if iterators.may_contain_iterator(data):
+            return Contents(*iterators.loads(data, unpickler.find_class))
+        return Contents(*unpickler.load())
 
 
 def lost_fields(dumped: Dump, restored: Contents) -> tuple[str, ...]:
@@ -260,9 +262,15 @@ def _naming_failure(value: Any, code: MemberCode) -> Iterator[None]:
     except SnapshotError, MemoryError:
         raise
     except Exception as error:
-        raise SnapshotError(
-            f"{failing_part(value, code.dumps)} cannot be pickled: {error}"
-        ) from error
+        part, fails = failing_part(value, code.dumps), failing(code.dumps)
+        if not fails(value):
+            changed = code.changed_data(code.by_key).items()
+            part = next((_label(code, at) for at, it in changed if fails(it)), part)
+        raise SnapshotError(f"{part} cannot be pickled: {error}") from error
+
+
+def _label(code: MemberCode, attribute: ClassAttribute) -> str:
+    return f"{code.by_key[attribute[0]].__name__}.{attribute[1]}"
 
 
 def failing_part(value: Any, attempt: Callable[[Any], object]) -> str:

@@ -20,7 +20,7 @@ from typing import Any
 
 import cloudpickle  # type: ignore[import-untyped]
 
-from raycons.runtime.serialization import classes, legacy_handles, views
+from raycons.runtime.serialization import classes, iterators, legacy_handles, views
 from raycons.runtime.serialization.bytecode import check_pickle_version, with_python_version
 from raycons.runtime.serialization.origins import MAIN, module_of
 
@@ -61,6 +61,8 @@ def dumps_local(value: Any, reduce: Reducer | None = None) -> bytes:
 def loads(data: bytes) -> Any:
     """The value of these bytes; raises PythonMismatch if it needs code of another Python."""
     check_pickle_version(data)
+    if iterators.may_contain_iterator(data):
+        return iterators.loads(data, classes.Unpickler(io.BytesIO()).find_class)
     if classes.may_be_moved(data):
         return classes.Unpickler(io.BytesIO(data)).load()
     try:

@@ -7,11 +7,9 @@ Marks say how later versions differ: `EDIT` is a number that changes, a line tha
 added, and consecutive lines that end in `#~` are reversed.
 """
 
-import sys
-
 IMPORTS = """
 import abc, collections, contextlib, copy, dataclasses, datetime, decimal, enum, functools, operator
-import pickle, re, sqlite3, threading, typing
+import itertools, pickle, re, sqlite3, threading, typing
 from collections import Counter, OrderedDict, defaultdict, deque
 from dataclasses import dataclass, field
 from enum import Enum, Flag, IntEnum, StrEnum, auto
@@ -376,17 +374,21 @@ def make(n, shop): return Deposit(n)
 def use(value, shop):
     match value:
         case Deposit(amount): return amount + EDIT
---- type statement (3.12)
+--- counter
+from itertools import chain
+def make(n, shop): return itertools.count(n).__next__
+def use(value, shop): return repr(value.__self__), [*chain.from_iterable([[EDIT]])]
+--- type statement
 type Json = dict[str, Json] | list[Json] | int
 type Tree[Leaf] = Leaf | tuple[Tree[Leaf], ...]
 def make(n, shop) -> Json: return [n]
 def use(value: Tree[int], shop): return Json.__value__.__args__[1].__args__[0] is Json
---- type parameters (3.12)
+--- type parameters
 class Stack[Entry: int, **Rest]:
     def top[Other](self, other: Other) -> Entry | Other: return other + EDIT
 def make(n, shop): return Stack()
 def use(value, shop): return value.top(1), Stack.__type_params__[0].__bound__
---- forward reference (3.14)
+--- forward reference
 @dataclass
 class Order:
     lines: list[Line]
@@ -396,7 +398,7 @@ class Line:
     item: str
 def make(n, shop): return Order([Line("lamp")])
 def use(value, shop): return value.first(), Order.__annotations__["lines"] == list[Line]
---- name for the type checker (3.14)
+--- name for the type checker
 if typing.TYPE_CHECKING:
     from elsewhere import Unknown
 class Checked:
@@ -406,10 +408,5 @@ def make(n, shop): return Checked()
 def use(value, shop): return value.run()
 """
 
-
-def _is_supported(title: str) -> bool:
-    return not title.endswith(")") or sys.version_info >= (3, int(title[-3:-1]))
-
-
 _PARTS = (part.partition("\n") for part in _TEXT.split("\n--- ")[1:])
-IDIOMS = {title: f"{source}\n" for title, _, source in _PARTS if _is_supported(title)}
+IDIOMS = {title: f"{source}\n" for title, _, source in _PARTS}
