@@ -145,8 +145,6 @@ class _Call:
 
 
 _REDUCERS: dict[type, Callable[[Any], Any]] = {
-    # Before Python 3.12, it has a lock.
-    functools.cached_property: lambda it: (type(it), (it.func,), {"attrname": it.attrname}),
     functools.singledispatchmethod: lambda it: (
         type(it),
         (it.func,),

@@ -117,7 +117,7 @@ def _instructions(code: CodeType) -> list[Any]:
             argument = _instructions(argument)
         elif isinstance(argument, frozenset):  # its order differs between processes
             argument = sorted(map(repr, argument))
-        found.append((step.opname.replace("LOAD_METHOD", "LOAD_ATTR"), argument))
+        found.append((step.opname, argument))
     return found
 
 

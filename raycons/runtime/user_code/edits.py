@@ -47,7 +47,7 @@ def code_version(kind: type, *settings: Any) -> CodeVersion:
 
 class _ClassHasher(Hasher):
     def _function(self, function: FunctionType) -> Iterable[Any]:
-        # Since Python 3.14, this one holds the namespace of its class, with Python's own caches.
+        # This one holds the namespace of its class, with Python's own caches.
         is_lazy = function.__name__ == "__annotate__"
         return () if is_lazy else super()._function(function)
 

@@ -12,7 +12,6 @@ _MUTATORS = frozenset(
     | {"pop", "popitem", "popleft", "remove", "setdefault", "update"}
 )
 _VARIABLE_LOADS = ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_DEREF", "LOAD_FAST", "STORE_FAST_LOAD_FAST")
-_ATTRIBUTE_LOADS = ("LOAD_ATTR", "LOAD_METHOD")
 _CONSTANT_LOADS = ("LOAD_CONST", "LOAD_SMALL_INT")
 
 ANY_ATTRIBUTE = "*"  # ends the path of an assignment whose name is computed
@@ -59,7 +58,7 @@ def analyze_code(code: CodeType) -> CodeAnalysis:
     return CodeAnalysis(
         _instructions(code, steps),
         names("LOAD_GLOBAL", "LOAD_NAME", "STORE_GLOBAL").union(*(each.globals for each in inner)),
-        names(*_ATTRIBUTE_LOADS).union(*(each.attributes for each in inner)),
+        names("LOAD_ATTR").union(*(each.attributes for each in inner)),
         frozenset(_imports(steps)).union(*(each.imports for each in inner)),
         frozenset(_reads(code, steps)).union(*(each.reads for each in inner)),
         (*_mutations(steps), *(write for each in inner for write in each.writes)),
@@ -104,7 +103,7 @@ def _reads(code: CodeType, steps: Sequence[dis.Instruction]) -> Iterator[Path]:
     for at, step in enumerate(steps):
         if step.opname.startswith(_VARIABLE_LOADS):
             path, _ = _path(steps, at)
-            # From Python 3.13 on, LOAD_FAST also passes a cell to an inner function.
+            # LOAD_FAST also passes a cell to an inner function.
             if "FAST" not in step.opname or path[0] not in cells:
                 yield path
 
@@ -114,7 +113,7 @@ def _path(steps: Sequence[dis.Instruction], at: int) -> tuple[Path, int]:
     loaded = steps[at].argval
     path: Path = (loaded[-1] if isinstance(loaded, tuple) else loaded,)  # some load two variables
     end = at + 1
-    while steps[end].opname in _ATTRIBUTE_LOADS:
+    while steps[end].opname == "LOAD_ATTR":
         path, end = (*path, steps[end].argval), end + 1
     return path, end
 
@@ -170,7 +169,7 @@ def _indirect_mutations(steps: Sequence[dis.Instruction]) -> Iterator[Mutation]:
         if called == "setattr":
             is_named = isinstance(key, str) and steps[end + 1].opname.startswith("LOAD_")
             yield Mutation((*path, str(key) if is_named else ANY_ATTRIBUTE), is_assignment=True)
-        elif called == "vars" and _is_changed(steps, end + 1 + (following.opname == "PRECALL")):
+        elif called == "vars" and _is_changed(steps, end + 1):
             yield Mutation((*path, ANY_ATTRIBUTE), is_assignment=True)
         elif "__dict__" in path:
             length = path.index("__dict__")
@@ -186,7 +185,7 @@ def _is_changed(steps: Sequence[dis.Instruction], at: int) -> bool:
     """Whether the steps from here on change the value on the stack, or anything below it."""
     while at < len(steps):
         step = steps[at]
-        if step.opname in _ATTRIBUTE_LOADS:
+        if step.opname == "LOAD_ATTR":
             if step.argval in _MUTATORS:
                 return True
             at += 1
@@ -201,7 +200,7 @@ def _is_item(steps: Sequence[dis.Instruction], at: int) -> bool:
     """Whether two steps read an item whose key is a constant or a variable."""
     if not steps[at].opname.startswith((*_CONSTANT_LOADS, *_VARIABLE_LOADS)):
         return False
-    return steps[at + 1].opname == "BINARY_SUBSCR" or steps[at + 1].argrepr == "[]"
+    return steps[at + 1].argrepr == "[]"
 
 
 def _key_length(steps: Sequence[dis.Instruction], first: int) -> int:

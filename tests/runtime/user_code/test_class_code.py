@@ -46,8 +46,7 @@ def noted(kind: type) -> type:
 
 def defined(source: str, file: str = "fees.py", **names: Any) -> type:
     space = {"__name__": "__main__", "noted": noted, **names}
-    # Since Python 3.14, the `__future__` import of this file would change the class's bytecode.
-    exec(compile(source, file, "exec", dont_inherit=True), space)
+    exec(compile(source, file, "exec"), space)
     return space["Fees"]  # type: ignore[no-any-return]
 
 
