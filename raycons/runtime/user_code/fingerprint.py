@@ -449,6 +449,8 @@ def _is_defined_by_user(name: str, member: Any) -> bool:
     """Whether an attribute of a class is no bookkeeping of Python or of a library."""
     if name == "__hash__":  # attrs writes the hash of a text into it, which differs in each process
         return False
+    if name == "__annotate_func__":  # it refers to all that Python and libraries add to the class
+        return False
     if inspect.isdatadescriptor(member) and not isinstance(member, property):
         return False
     is_special = name.startswith(("__", "_abc_")) or (name.startswith("_") and name.endswith("_"))

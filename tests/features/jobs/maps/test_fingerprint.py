@@ -146,6 +146,7 @@ NO_CHANGES = {
     "counter of itertools": "import itertools; K = itertools.count(X); f = lambda: next(K)",
     "random generator": "from random import random, Random; R = Random(); f = lambda: (R, random)",
     "lock": "import threading; L = threading.Lock(); f = lambda: L",
+    "line of an annotated class": "exec('\\n' * X + 'class f:\\n k: int = 1')",
     "class that was pickled": "import copy\nclass f: pass\nif X == 2: copy.copy(f())",
     "deep list": "K = []\nfor _ in range(5000): K = [K]\nf = lambda: K",
     "recursion": "def f(n): return g(n)\ndef g(n): return f(n)",
