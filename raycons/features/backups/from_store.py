@@ -36,6 +36,7 @@ from raycons.runtime.state_machines.restored import MAX_LAG, with_higher_revisio
 from raycons.runtime.store import directory
 from raycons.runtime.store.contract import Store
 from raycons.runtime.store.copying import copy_store
+from raycons.runtime.store.host import exists
 
 
 class StoredTail(NamedTuple):
@@ -105,7 +106,7 @@ def save_store(
 
 def _identity_in(folder: Path) -> directory.StoreIdentity:
     """The identity of the store; for another folder, the error lists the stores near it."""
-    if (folder / directory.IDENTITY).exists() or (folder / directory.DATABASE).is_dir():
+    if exists(folder / directory.IDENTITY) or (folder / directory.DATABASE).is_dir():
         return directory.read_identity(folder)
     patterns = ("replica-*", "*/replica-*")
     near = sorted(str(path) for pattern in patterns for path in folder.glob(pattern))

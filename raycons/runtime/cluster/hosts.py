@@ -43,6 +43,7 @@ from raycons.runtime.member.ray_support.lookup import call_in_thread, ray_connec
 from raycons.runtime.store import directory
 from raycons.runtime.store.clones import has_stores, host_id_location, renew_host_id
 from raycons.runtime.store.free_space import why_unwritable
+from raycons.runtime.store.host import exists
 from raycons.runtime.transport.resolving import probe
 
 log = logging.getLogger(__name__)
@@ -171,7 +172,7 @@ def destroy_here(cluster: str, path: str | None, uuid: str) -> list[str]:
             else:
                 directory.remove(found.path)
         except StoreError:
-            if found.path.exists():
+            if exists(found.path):
                 raise
             continue  # another Ray node on this host was faster
         removed.append(str(found.path))

@@ -18,6 +18,7 @@ from raycons.runtime.cluster.store_holders import LockHolder, format_time, lock_
 from raycons.runtime.member.ray_support.lookup import call_in_thread
 from raycons.runtime.store import directory
 from raycons.runtime.store.failures import store_error
+from raycons.runtime.store.host import exists
 
 
 class ClusterSummary(msgspec.Struct, frozen=True, kw_only=True):
@@ -117,12 +118,12 @@ def _summary(name: str, parts: list[StoredCluster], members: int | None) -> Clus
 def local_clusters() -> list[StoredCluster]:
     """The clusters on this host: in its default data root, and where its markers point."""
     root = directory.default_root()
-    if not root.is_dir():
-        return []
     try:
         names = sorted(
             path.name for path in root.iterdir() if path.is_dir() and is_valid_name(path.name)
         )
+    except FileNotFoundError, NotADirectoryError:
+        return []
     except PermissionError as error:  # it is another user's
         raise store_error(error, root) from error
     return [found for name in names if (found := local_cluster(name)) is not None]
@@ -138,7 +139,7 @@ def local_cluster(name: str, path: str | None = None) -> StoredCluster | None:
         for found in directory.find(root, name)
         if (found.identity is None or found.identity.retired is None)
         # Without a marker and settings, the store belongs to a synod (`runtime.single_paxos`).
-        and (marker is not None or (found.path / directory.SETTINGS).exists())
+        and (marker is not None or exists(found.path / directory.SETTINGS))
     ]
     if marker is None and not paths:
         return None

@@ -13,7 +13,7 @@ from pathlib import Path
 from raycons.errors import StoreError, StoreLocked
 from raycons.runtime.store.directory import DATABASE, LOCK
 from raycons.runtime.store.free_space import RESERVE
-from raycons.runtime.store.host import CHUNK_BYTES
+from raycons.runtime.store.host import CHUNK_BYTES, exists
 from raycons.runtime.store.permissions import DIRECTORY
 from raycons.runtime.store.rocks import LOG_DIRECTORY
 from raycons.runtime.store.wal_mark import read_mark
@@ -28,7 +28,7 @@ def copy_store(path: Path, copy: Path) -> list[str]:
     try:
         with _shared_lock(path):
             copy.mkdir(DIRECTORY)
-            if not (path / DATABASE).exists():
+            if not exists(path / DATABASE):
                 return []
             return _copy_database(path / DATABASE, copy / DATABASE)
     except OSError as error:
@@ -38,7 +38,7 @@ def copy_store(path: Path, copy: Path) -> list[str]:
 @contextlib.contextmanager
 def _shared_lock(path: Path) -> Iterator[None]:
     """Keep members from opening the store."""
-    if not (path / LOCK).exists():
+    if not exists(path / LOCK):
         yield
         return
     with (path / LOCK).open("rb") as lock:
@@ -60,7 +60,7 @@ def _copy_database(source: Path, target: Path) -> list[str]:
             (target / file.name).unlink()  # RocksDB would accept the beginning of a manifest
             unreadable.append(f"{file} ({why})")
     log = source / LOG_DIRECTORY
-    for file in sorted(log.iterdir()) if log.exists() else ():
+    for file in sorted(log.iterdir()) if exists(log) else ():
         # The readable beginning of a segment stays. Only the mark can show that it is enough.
         if why := _copy(file, target / LOG_DIRECTORY / file.name):
             if file.name.isdecimal() and not read_mark(target / LOG_DIRECTORY):

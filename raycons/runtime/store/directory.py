@@ -45,6 +45,7 @@ from raycons.runtime.store.failures import store_error
 from raycons.runtime.store.filesystem import check_local_file_system
 from raycons.runtime.store.host import (
     default_root,
+    exists,
     host_id,
     make_directory,
     replace_file,
@@ -176,7 +177,7 @@ def open(
     StoreCorrupt, StoreReadOnly.
     """
     path = replica_path(root, cluster_name, replica)
-    if not path.is_dir():
+    if not (exists(path) and path.is_dir()):
         raise StoreError(
             f"there is no store at {path}; if the disk was lost, remove this replica "
             "and add a new one"
@@ -353,8 +354,12 @@ def set_aside(path: Path) -> Path:
 def find(root: Path, cluster_name: str) -> list[FoundStore]:
     """The stores of `cluster_name` below `root`, by replica id, without opening or locking any."""
     parent = replica_path(root, cluster_name, 0).parent
+    try:
+        paths = [path for path in parent.iterdir() if path.match("replica-*")]
+    except FileNotFoundError, NotADirectoryError, PermissionError:  # `glob` would hide all errors
+        return []
     found = []
-    for path in parent.glob("replica-*"):
+    for path in paths:
         try:
             found.append(FoundStore(path, read_identity(path), None))
         except StoreError as error:

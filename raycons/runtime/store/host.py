@@ -144,6 +144,15 @@ def make_directory(path: Path) -> None:
             sync_directory(above)
 
 
+def exists(path: Path) -> bool:
+    """Whether the path exists. Raises OSError where `Path.exists` would take a fault for a no."""
+    try:
+        path.stat()
+    except FileNotFoundError, NotADirectoryError:
+        return False
+    return True
+
+
 def sync_directory(path: Path) -> None:
     """Wait until created, renamed and removed entries of the directory are on disk."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)

@@ -39,6 +39,7 @@ from raycons.runtime.store import wal
 from raycons.runtime.store.contract import DELETE, PUT, Batch, Operation, Space
 from raycons.runtime.store.failures import store_error
 from raycons.runtime.store.garbage import GarbageTracker, LargeDeletions
+from raycons.runtime.store.host import exists
 from raycons.runtime.store.live_files import missing_table_file
 from raycons.runtime.store.permissions import DIRECTORY
 from raycons.runtime.store.tuning import (
@@ -101,7 +102,7 @@ class RocksStore:
         try:
             if create_if_missing:
                 self.path.mkdir(DIRECTORY, parents=True, exist_ok=True)
-            elif not (self.path / "CURRENT").exists():
+            elif not exists(self.path / "CURRENT"):
                 raise StoreCorrupt(
                     f"the store in {self.path} is gone (no file CURRENT); "
                     "this replica must be replaced by a new one"

@@ -45,7 +45,7 @@ import msgspec
 
 from raycons.errors import StoreCorrupt
 from raycons.runtime.store.contract import Operation
-from raycons.runtime.store.host import CHUNK_BYTES, sync_directory, write_synced
+from raycons.runtime.store.host import CHUNK_BYTES, exists, sync_directory, write_synced
 from raycons.runtime.store.permissions import DIRECTORY, FILE
 from raycons.runtime.store.wal_mark import Mark, read_mark
 from raycons.runtime.system.disks import complete_plain_syncs, sync_data
@@ -339,7 +339,7 @@ def last_readable(segments: Iterable[bytes], position: WalPosition) -> int:
 def _files(directory: Path) -> list[Path]:
     """The segments, in the order of their creation; they are numbered without gaps."""
     files: list[Path] = []
-    while (file := directory / str(len(files) + 1)).exists():
+    while exists(file := directory / str(len(files) + 1)):
         files.append(file)
     return files
 

@@ -1,5 +1,6 @@
 """The identity of a store, and the processes that may open it."""
 
+import errno
 import json
 import os
 import shutil
@@ -7,7 +8,9 @@ import subprocess
 import sys
 import textwrap
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -20,6 +23,7 @@ from raycons.errors import (
 )
 from raycons.runtime.store import directory
 from raycons.runtime.store.contract import Batch, Space
+from raycons.runtime.store.copying import copy_store
 from raycons.runtime.store.incarnations import record_opening
 from raycons.runtime.store.memory import MemoryStore
 
@@ -300,3 +304,27 @@ def test_a_name_that_is_no_directory_is_refused(tmp_path: Path, name: str) -> No
 def test_plain_names_are_fine(tmp_path: Path, name: str) -> None:
     create(tmp_path, name=name)
     assert len(directory.find(tmp_path, name)) == 1
+
+
+@pytest.mark.parametrize("name", ["prod", "replica-1", directory.DATABASE, "CURRENT", "1"])
+def test_a_path_that_cannot_be_read_does_not_count_as_missing(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call = os.scandir if name == "prod" else os.stat
+
+    def failing(path: Any, *arguments: Any, **named: Any) -> Any:
+        if Path(str(path)).name == name:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return call(path, *arguments, **named)
+
+    def find_copy_and_open() -> None:
+        [found] = directory.find(tmp_path, "prod")
+        copy_store(found.path, tmp_path / "copy")
+        with closing(directory.open(tmp_path, "prod", 1)) as held:
+            held.open_store().close()
+
+    create(tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, call.__name__, failing)
+        with pytest.raises((OSError, StoreError), match="Input/output error"):
+            find_copy_and_open()

@@ -24,6 +24,7 @@ from raycons.runtime.store import directory
 from raycons.runtime.store.contract import Store
 from raycons.runtime.store.faulty import FaultyStore
 from raycons.runtime.store.free_space import SpaceReserve
+from raycons.runtime.store.host import exists
 from raycons.runtime.store.incarnations import Incarnation, record_opening
 from raycons.runtime.store.memory import MemoryStore
 from raycons.runtime.store.permissions import restrict_new_files
@@ -72,7 +73,7 @@ class LocalStore:
             )  # peers must distinguish it from the last opening
             return None
         self.host = await _on_thread(lambda: directory.host_id(self.root))
-        if not self.path.is_dir():
+        if not (exists(self.path) and self.path.is_dir()):
             return NoStoreReason(MemberState.VACANT, f"there is no store at {self.path}")
         identity = directory.read_identity(self.path)
         if identity.cluster_id != self._spec.uuid:
