@@ -1,4 +1,4 @@
-# raycons: `make demo` shows it working, `make test` proves it. Needs make and Python 3.11 to 3.14.
+# raycons: `make demo` shows it working, `make test` proves it. Needs make and Python 3.14.
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -32,11 +32,14 @@ PYTEST := $(BIN)/pytest -n auto
 NEEDS_LINUX = test "$$(uname)" = Linux || \
 	{ echo "The tests need Linux; make check and make demo do not" >&2; exit 1; }
 
-# Ray has packages for these. The first such Python on the path is taken; `make setup PYTHON=...`
-# overrides.
-SUPPORTED := import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14))
-PYTHON ?= $(shell for python in python3 python3.14 python3.13 python3.12 python3.11; do \
-	"$$python" -c '$(SUPPORTED)' 2>/dev/null && { echo "$$python"; break; }; done)
+# Take the first Python of this version on the path; `make setup PYTHON=...` overrides. Try every
+# folder, because a shim of pyenv can fail and hide a Python that works.
+VERSION := $(shell cat .python-version)
+SUPPORTED := import sys; sys.exit("%d.%d" % sys.version_info[:2] != "$(VERSION)")
+PYTHON ?= $(shell IFS=:; for folder in $$PATH; do for name in python$(VERSION) python3; do \
+	"$$folder/$$name" -c '$(SUPPORTED)' 2>/dev/null && { echo "$$folder/$$name"; exit; }; done; done)
+# Create a disposable environment, or replace one of another Python: $(call venv,FOLDER).
+venv = $(1)/bin/python -c '$(SUPPORTED)' 2>/dev/null || $(BIN)/python -m venv --clear $(1)
 
 # Nothing of the caller's Python may reach ours: an active virtualenv, a PYTHONPATH with another Ray,
 # a pip that is told to install elsewhere, a Ray that is told to join another cluster, and what
@@ -66,15 +69,22 @@ setup: $(STAMP) ## create .venv with the pinned versions, and install PostgreSQL
 	@command -v chromedriver >/dev/null || $(BIN)/python tools/debian.py chromium $(CHROMIUM) || \
 	echo "The tests in a browser are skipped without Chromium and chromedriver on the PATH" >&2
 
-$(RUNTIME): pyproject.toml constraints.txt
-	@test -n "$(PYTHON)" && $(PYTHON) -c '$(SUPPORTED)' || { echo "raycons needs Python 3.11 to 3.14, \
-	for which Ray has packages, on the PATH (or: make setup PYTHON=/path/to/python3.14)" >&2; exit 1; }
-	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV) || { rm -rf $(VENV); \
+# Users install their own packages into .venv, so refuse one of another Python instead of deleting it.
+.PHONY: check-python
+check-python:
+	@if test -e $(VENV)/pyvenv.cfg; then $(BIN)/python -c '$(SUPPORTED)' 2>/dev/null || { \
+	echo "$(VENV) doesn't have a working Python $(VERSION). Move it away or run 'make clean', and try again." >&2; \
+	exit 1; }; else python="$(PYTHON)"; "$$python" -c '$(SUPPORTED)' 2>/dev/null || { printf '%s\n' >&2 \
+	"raycons needs Python $(VERSION), the newest for which Ray has packages. $${python:-The PATH} doesn't provide it." \
+	"Install it with 'uv python install $(VERSION)', 'pyenv install $(VERSION)' or 'brew install python@$(VERSION)'." \
+	"If it is not on the PATH, add PYTHON=/path/to/python$(VERSION) to the make command."; exit 1; }; fi
+
+$(RUNTIME): pyproject.toml constraints.txt | check-python
+	@test -e $(VENV)/pyvenv.cfg || "$(PYTHON)" -m venv $(VENV) || { rm -rf $(VENV); \
 	echo "$(PYTHON) cannot make a virtual environment; on Debian and Ubuntu: \
-	apt-get install python3-venv" >&2; exit 1; }
+	apt-get install python$(VERSION)-venv" >&2; exit 1; }
 	@echo "Installing raycons and its pinned dependencies into $(VENV) ..."
-	@# The pip that comes with Python 3.11 takes twice as long as its successors.
-	@$(BIN)/python $(INSTALL) -c constraints.txt pip setuptools
+	@$(BIN)/python $(INSTALL) -c constraints.txt setuptools
 	@$(PINNED) . --no-compile
 	@touch $@
 
@@ -123,10 +133,10 @@ regressions: $(STAMP) ## compare the results and the work of ordinary programs w
 	$(BIN)/python -m tools.regressions $(if $(OLD),--old $(OLD)) $(if $(NEW),--new $(NEW)) $(ONLY)
 
 newest-ray: setup ## run the getting-started tests with the latest Ray release
-	@test -x $(NEWEST)/bin/python || $(BIN)/python -m venv $(NEWEST)
+	@$(call venv,$(NEWEST))
 	@grep -v '^ray==' constraints.txt > $(NEWEST)/constraints.txt
 	@$(NEWEST)/bin/python $(INSTALL) --upgrade \
-	-c $(NEWEST)/constraints.txt pip setuptools 'ray[default]'
+	-c $(NEWEST)/constraints.txt setuptools 'ray[default]'
 	@$(NEWEST)/bin/python $(INSTALL) \
 	-c $(NEWEST)/constraints.txt --no-build-isolation -e '.[dev]'
 	@$(NEWEST)/bin/python -c 'import ray; print("With Ray", ray.__version__)'
@@ -143,12 +153,10 @@ FEATURES := tests/test_promises.py tests/test_readme.py::test_the_python_blocks_
 	tests/cli/test_batch_programs.py::test_a_notebook_shows_the_progress_in_the_cell_that_waits \
 	tests/lab/bench/test_peers.py::test_a_peer_answers_what_was_written_and_is_measured
 
-# With the oldest Python, too: the oldest releases have no packages for newer ones.
 lower-bounds: setup ## test each feature once with the oldest dependencies that pyproject.toml allows
-	@test -x $(OLDEST)/bin/python || python3.11 -m venv $(OLDEST) 2>/dev/null || \
-	{ rm -rf $(OLDEST); $(call conda,$(OLDEST),python=3.11 pip); }
+	@$(call venv,$(OLDEST))
 	@$(BIN)/python tools/lower_bounds.py > $(OLDEST)/constraints.txt
-	@$(OLDEST)/bin/python $(INSTALL) -c constraints.txt pip setuptools
+	@$(OLDEST)/bin/python $(INSTALL) -c constraints.txt setuptools
 	@$(OLDEST)/bin/python $(INSTALL) -c $(OLDEST)/constraints.txt --no-build-isolation \
 	-e '.[archive,dashboard,data,metrics,notebooks,peers,pictures,postgres,dev-pytest]'
 	$(OLDEST)/bin/pytest -n auto --fresh-workers -m '' $(FEATURES)
@@ -169,11 +177,12 @@ kubernetes: $(STAMP) ## install kube-apiserver for the long tests, if it is miss
 	@command -v kube-apiserver >/dev/null || $(call conda,$(KUBERNETES),kubernetes-server=1.34) || \
 	echo "A long test will fail without kube-apiserver on the PATH" >&2
 
-buckets: $(STAMP) ## install SeaweedFS and Azurite for the long tests, and Node.js if it is missing
+buckets: $(STAMP) ## install SeaweedFS and Azurite for the long tests, and Node.js 26 if it is missing
 	@test -x $(SEAWEEDFS)/bin/weed || $(call conda,$(SEAWEEDFS),seaweedfs=4.18)
-	@command -v npm >/dev/null || test -x $(NODEJS)/bin/npm || $(call conda,$(NODEJS),nodejs=22)
-	@test -x $(AZURITE)/node_modules/.bin/azurite-blob || PATH="$$PATH:$(CURDIR)/$(NODEJS)/bin" \
-	npm install --loglevel=error --no-audit --no-fund --ignore-scripts --prefix $(AZURITE) azurite@3.35.0
+	@PATH="$(CURDIR)/$(NODEJS)/bin:$$PATH"; { command -v npm && node --version | grep '^v26\.'; } >/dev/null 2>&1 || \
+	$(call conda,$(NODEJS),nodejs=26)
+	@test -x $(AZURITE)/node_modules/.bin/azurite-blob || PATH="$(CURDIR)/$(NODEJS)/bin:$$PATH" \
+	npm install --loglevel=error --no-audit --no-fund --ignore-scripts --prefix $(AZURITE) azurite@3.38.0
 
 slurm: $(STAMP) ## unpack Debian's SLURM into .venv for the long tests, without starting a daemon
 	@test -d $(SLURM) || $(BIN)/python tools/debian.py slurm $(SLURM) || { rm -rf $(SLURM); \

@@ -33,7 +33,7 @@ def running(
     command: list[str], root: Path, prepare: Callable[[], object], **variables: str
 ) -> Iterator[None]:
     """Run a server, and call `prepare` until that succeeds."""
-    path = os.pathsep.join([os.environ["PATH"], *(f"{sys.prefix}/{each}" for each in INSTALLED)])
+    path = os.pathsep.join([*(f"{sys.prefix}/{each}" for each in INSTALLED), os.environ["PATH"]])
     program = shutil.which(command[0], path=path)
     assert program, f"{command[0]} is not installed: make buckets"
 
