@@ -131,7 +131,7 @@ def reload_worker_settings() -> None:
 
 @optional()
 def sends_token() -> bool | None:
-    """Whether this process sends a token to Ray; None for a version without tokens."""
+    """Whether this process sends a token to Ray; None if Ray has changed."""
     from ray._raylet import AuthenticationMode, get_authentication_mode
 
     return bool(get_authentication_mode() == AuthenticationMode.TOKEN)

@@ -44,7 +44,6 @@ def test_a_head_that_forgets_is_named_while_there_is_time(
 @pytest.mark.parametrize(
     ("version", "has_it"),
     [
-        ("2.49.0", False),
         ("2.56.1", False),
         ("2.57.0", True),
         ("2.100.0", True),

@@ -144,8 +144,6 @@ def main(cluster: str) -> None:
     use_cluster(cluster)
     uses = {each: each for each in FUNCTIONS if not each.__name__.startswith("_")}
     uses |= callers(cluster)
-    if process.sends_token() is None:
-        del uses[process.reload_token]
     names = {function: names_in(function) for function in uses}
     needed = {name for each in uses if not is_optional(each) for name in names[each]}
     with contextlib.ExitStack() as stack:

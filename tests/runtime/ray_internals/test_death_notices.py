@@ -60,8 +60,7 @@ def test_only_the_deaths_of_raycons_processes_are_hidden(
         {who for who, pid in pids.items() if f"Worker PID: {pid} " in text}
         for text in (done.stdout, done.stderr)
     )
-    unidentified = set() if "Lease ID" in done.stdout else {"map task"}  # by an older Ray
-    assert printed == {"task", "actor"} | unidentified
+    assert printed == {"task", "actor"}
     assert logged == pids.keys() - printed
-    if "There are infinite retries" in done.stdout + done.stderr:  # Ray 2.49 does not say so
+    if "There are infinite retries" in done.stdout + done.stderr:  # Ray 2.55 does not say so
         assert "Mortal.run failed" in done.stdout and "Host.call failed" not in done.stdout

@@ -223,13 +223,12 @@ def test_a_plain_sync_stands_in_only_where_the_full_one_is_not_offered(
     assert plain == [99] * synced
 
 
-@pytest.mark.skipif(psutil.version_info < (7, 1), reason="this psutil ignores steps of the clock")
 def test_a_process_keeps_its_start_time_when_the_clock_of_a_mac_is_set(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(processes, "LINUX", False)
     before = processes.start_time(os.getpid())
-    # psutil 7.1 and later add the step of the clock to a Mac's `create_time()`.
+    # psutil adds the step of the clock to a Mac's `create_time()`.
     created = psutil.Process().create_time()
     monkeypatch.setattr(psutil.Process, "create_time", lambda _: created + 1)
     assert before is not None and processes.start_time(os.getpid()) == before

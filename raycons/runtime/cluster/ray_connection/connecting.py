@@ -382,7 +382,7 @@ def explain_refusal(error: BaseException) -> ClusterError:
     import ray
 
     text = str(error)
-    refused = isinstance(error, getattr(ray.exceptions, "AuthenticationError", ()))
+    refused = isinstance(error, ray.exceptions.AuthenticationError)
     if refused or ("auth" in text.lower() and "token" in text.lower()):
         return ClusterError(f"{text.splitlines()[0]}: set RAY_AUTH_MODE=token and {REMEDY}")
     return ClusterError(f"cannot connect to Ray: {text}")

@@ -30,7 +30,7 @@ def handle_sigterm_by_default() -> None:
 def sigterm_kept_from_init() -> Iterator[None]:
     """Around `ray.init`. A program without a handler gets one that exits in order, as with Ray."""
     handle_sigterm_by_default()
-    with contextlib.ExitStack() as undo, native_handler_restored():
+    with contextlib.ExitStack() as undo:
         patches.skip_sigterm_handler(undo)
         patches.skip_crash_handler(undo)  # `faulthandler`, which Ray enables, still reports a crash
         yield
@@ -38,7 +38,7 @@ def sigterm_kept_from_init() -> Iterator[None]:
 
 @contextlib.contextmanager
 def native_handler_restored() -> Iterator[None]:
-    """Undo what native code does to SIGTERM; older versions of Ray cannot be told to leave it."""
+    """Undo what native code does to SIGTERM."""
     handler, native = signal.getsignal(signal.SIGTERM), _get_native(signal.SIGTERM)
     try:
         yield

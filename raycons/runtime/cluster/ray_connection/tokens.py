@@ -146,7 +146,7 @@ def make_token() -> None:
             timeout=MAKE_TIMEOUT_S,
             check=False,
         )
-    if made.returncode and "No such command" not in made.stderr:  # a Ray version without tokens
+    if made.returncode:
         why = (made.stderr.strip() or "it gives no reason").splitlines()[-1]
         raise _no_token_error(why)
 

@@ -2,7 +2,6 @@
 
 import warnings
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
 
 import numpy as np
 import pyarrow as pa
@@ -171,8 +170,7 @@ def _cast(array: pa.Array, kind: pa.DataType) -> pa.Array:
     if array.type == kind:
         return array
     if not has_null(kind):
-        with suppress(pa.ArrowTypeError):  # an older Arrow neither adds nor reorders fields
-            return array.cast(kind)
+        return array.cast(kind)
     if pa.types.is_struct(kind) and pa.types.is_struct(array.type):
         present = dict(zip(children(array.type), array.flatten(), strict=True))
         present = {it.name: pa.nulls(len(array), it.type) for it in kind if it.nullable} | present
