@@ -1,18 +1,18 @@
 """Python evaluates annotations on demand, so some are valid only for the type checker."""
 
-import dataclasses
 import inspect
 import multiprocessing
-import pickle
 import pkgutil
-from collections.abc import Callable, Iterator
+import subprocess
+import sys
+from collections.abc import Iterator
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, get_type_hints
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
 import raycons
-from raycons.features.jobs.maps.code import functions
 from raycons.features.jobs.maps.inputs.iterables import parameter_names
 from raycons.lab import Node, Raft
 from raycons.lab.checking.nodes.specification import Predicate
@@ -20,7 +20,6 @@ from raycons.lab.nodes.host import check_class
 from raycons.lab.nodes.mistakes import check_handler
 from raycons.lab.variants.rules import check_variant
 from raycons.runtime.objects.checks import instantiate
-from raycons.runtime.serialization import pickles
 from raycons.runtime.serialization.defaults import default_parameters
 
 if TYPE_CHECKING:
@@ -68,7 +67,7 @@ def test_a_replicated_class_may_have_annotations_for_the_type_checker() -> None:
         def deposit_later(self) -> None:
             raycons.current_call().set_timer(self.deposit, 1, 5)
 
-        def deposit(self, amount: Decimal, log: multiprocessing.Queue[int] = None) -> None:
+        def deposit(self, amount: Decimal, *logs: multiprocessing.Queue[int]) -> None:
             self.balance += amount
 
     with raycons.FakeClock(account := instantiate(Account)) as clock:
@@ -100,3 +99,49 @@ def test_so_may_the_function_of_a_map() -> None:
     def add(price: Decimal, tax: Decimal) -> Decimal: ...
 
     assert parameter_names(add, 2) == ("price", "tax")
+
+
+SCRIPT = """
+import dataclasses, multiprocessing, pathlib, typing
+import ray
+from raycons.features.jobs.maps.code.functions import serialize_function
+from raycons.runtime.serialization import pickles
+
+if typing.TYPE_CHECKING:
+    from decimal import Decimal
+
+type Tree[T] = T | list[Tree[T]]
+
+class Answer(typing.TypedDict):
+    text: str
+
+class Pair(typing.NamedTuple):
+    price: Decimal
+
+@dataclasses.dataclass
+class Order:
+    price: Decimal
+    def doubled(self, *logs: multiprocessing.Queue[int]) -> Decimal: return self.price * 2
+
+def unit[T, **P](price: Decimal, tree: Tree[T] = (), call: typing.Callable[P, T] = print):
+    return Order(Pair(price).price).doubled(), typing.get_type_hints(Answer)
+
+pathlib.Path("function").write_bytes(serialize_function(unit).data)
+pathlib.Path("value").write_bytes(pickles.dumps((unit, Order(2))))
+"""
+READER = """
+import pathlib
+from raycons.features.jobs.maps.code.functions import load_function
+from raycons.runtime.serialization import pickles
+
+unit, order = pickles.loads(pathlib.Path("value").read_bytes())
+print(unit(order.doubled()), load_function(pathlib.Path("function").read_bytes())(4))
+"""
+
+
+@pytest.mark.usefixtures("processes")
+def test_another_process_loads_such_code_of_a_script_with_its_annotations(tmp_path: Path) -> None:
+    for text in (SCRIPT, READER):
+        (tmp_path / "main.py").write_text(text)
+        printed = subprocess.check_output([sys.executable, "main.py"], cwd=tmp_path, text=True)
+    assert printed.split(") ") == ["(8, {'text': <class 'str'>}", "(8, {'text': <class 'str'>})\n"]

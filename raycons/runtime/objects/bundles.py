@@ -24,7 +24,8 @@ from raycons.runtime.objects.classes import key_of
 from raycons.runtime.objects.names import ValuePickler
 from raycons.runtime.serialization.bytecode import with_python_version
 from raycons.runtime.serialization.classes import find_class, is_from_main, needs_definition
-from raycons.runtime.user_code.by_value import in_modules, is_definition
+from raycons.runtime.serialization.type_hints import is_definition
+from raycons.runtime.user_code.by_value import in_modules
 from raycons.runtime.user_code.program import can_be_copied, own_packages, package_of
 
 _MANIFEST = re.compile(rb"\n# Manifest (\d+)\n# Python [\d.]+\Z")

@@ -8,6 +8,7 @@ load_check       finds out whether a pickle can be loaded
 views            pickles a slice of an Arrow table or a tensor without the rest of it
 arrays           pickles all rows of an array in one pass
 iterators        pickles `itertools.count`, and loads the iterators that Python no longer pickles
+type_hints       reads and pickles annotations, and the objects of `typing`
 bytecode         tags pickled bytecode with its Python version
 classes          classes that other processes cannot import by name
 defaults         the values of fields that a newer version of a class has added

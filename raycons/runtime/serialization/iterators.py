@@ -23,7 +23,7 @@ from typing import Any, Self
 _TEE_BLOCK = 57  # values in each link of the buffer that the iterators of a `tee` share
 
 
-def _reduce_count(counter: itertools.count[Any]) -> tuple[Any, ...]:
+def _reduce_count(counter: Any) -> tuple[Any, ...]:
     # A counter holds its next value as an object, unless that is a small integer and the step is 1.
     _, *numbers = gc.get_referents(counter)
     if len(numbers) == 1:

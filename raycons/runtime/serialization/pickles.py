@@ -20,7 +20,7 @@ from typing import Any
 
 import cloudpickle  # type: ignore[import-untyped]
 
-from raycons.runtime.serialization import classes, iterators, legacy_handles, views
+from raycons.runtime.serialization import classes, iterators, legacy_handles, type_hints, views
 from raycons.runtime.serialization.bytecode import check_pickle_version, with_python_version
 from raycons.runtime.serialization.origins import MAIN, module_of
 
@@ -99,7 +99,7 @@ def dumps_with_references(value: Any, most_bytes: float = math.inf) -> bytes:
     Raises PickleTooLong for more than `most_bytes`, before it has copied a large value.
     """
     file = _LimitedBuffer(most_bytes)
-    data: bytes = _pickler(_cloudpickle().CloudPickler)(file, {}).dumps(value)
+    data: bytes = _pickler(cloud_pickler())(file, {}).dumps(value)
     return data
 
 
@@ -115,7 +115,7 @@ def dumps_by_name(value: Any, most_bytes: int) -> bytes:
 
 def dumps_by_value(value: Any) -> bytes:
     """The value's bytes, with the definitions of classes and functions of the main program."""
-    return with_python_version(_cloudpickle().dumps(value))
+    return with_python_version(_by_value(value))
 
 
 def _by_name(value: Any, reduce: Reducer | None = None) -> bytes:
@@ -151,19 +151,33 @@ def reject_reference(part: Any) -> None:
         )
 
 
-def _cloudpickle() -> Any:
-    """Ray's copy of cloudpickle, if Ray is loaded.
+def cloud_pickler() -> Any:
+    """The pickler class of cloudpickle; that of Ray's copy, if Ray is loaded.
 
     Ray pickles the functions of tasks with it. A class in such a function and in a value stays one
     class only if the same copy pickles both.
     """
-    return sys.modules.get("ray.cloudpickle", cloudpickle)
+    return _for_any_annotations(sys.modules.get("ray.cloudpickle", cloudpickle).CloudPickler)
+
+
+@functools.cache
+def _for_any_annotations(base: Any) -> Any:
+    class Pickler(base):  # type: ignore[misc]
+        def reducer_override(self, part: Any) -> Any:
+            return type_hints.reduce_annotated(super().reducer_override, part)
+
+    return Pickler
+
+
+def _by_value(value: Any) -> bytes:
+    cloud_pickler()(file := io.BytesIO()).dump(value)
+    return file.getvalue()
 
 
 def _with_definitions(
     value: Any, definitions: Definitions | None = None, reduce: Reducer | None = None
 ) -> bytes:
-    kind = _pickler(_cloudpickle().CloudPickler, reject_reference)
+    kind = _pickler(cloud_pickler(), reject_reference)
     data: bytes = kind(io.BytesIO(), {} if definitions is None else definitions, reduce).dumps(
         value
     )
@@ -215,7 +229,7 @@ def _pickler(base: Any, check: Callable[[Any], None] | None = None) -> Any:
 
 def _definition(kind: type) -> bytes:
     """The class by value. Any Python can load one without methods, such as most exceptions."""
-    data: bytes = _cloudpickle().dumps(kind)
+    data = _by_value(kind)
     return with_python_version(data) if b"CodeType" in data else data
 
 

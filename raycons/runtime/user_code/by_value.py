@@ -11,13 +11,13 @@ import operator
 import sys
 from collections.abc import Callable, Iterator
 from enum import Enum
-from types import FunctionType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 import cloudpickle  # type: ignore[import-untyped]
 
+from raycons.runtime.serialization import type_hints
 from raycons.runtime.serialization.origins import MAIN, module_of
-from raycons.runtime.user_code import type_hints
 from raycons.util import thread_locks
 
 PROTOCOL = 5
@@ -25,6 +25,7 @@ CACHED_FUNCTION = type(functools.cache(len))
 FUNCTIONS = (FunctionType, CACHED_FUNCTION)
 CODE = (type, ModuleType, *FUNCTIONS)
 
+_FILE_NAME = 10  # its position in the arguments of `CodeType`
 _DISPATCHER = functools.singledispatch(len).__code__  # type: ignore[attr-defined]
 _registering = thread_locks.RLock()
 
@@ -86,12 +87,11 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
             reduced = super().reducer_override(part)
         if reduced is NotImplemented:
             self.imports.add(name)
-        elif isinstance(part, type) and is_definition(reduced):
+        elif isinstance(part, type) and type_hints.is_definition(reduced):
             arguments, (attributes, _) = reduced[1:3]
             _complete_class(part, arguments, attributes)
-            if self.sends_lazy_annotations and (lazy := type_hints.lazy_annotations(part)):
-                attributes.pop("__annotations_cache__", None)
-                attributes["__annotations__"] = lazy
+            if self.sends_lazy_annotations:
+                type_hints.add_annotations(part, attributes)
         return reduced
 
     def _reduce_function(self, function: Any) -> Any:
@@ -119,11 +119,6 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
         return found is not part or module == MAIN or self._by_value(part)
 
 
-def is_definition(reduced: Any) -> bool:
-    """Whether `CodePickler.reduce_code` has returned a class or function by value."""
-    return reduced is not NotImplemented and len(reduced) == 6
-
-
 def _complete_class(kind: type, arguments: tuple[Any, ...], attributes: dict[str, Any]) -> None:
     """Add to cloudpickle's definition of a class what it leaves out."""
     if issubclass(kind, Enum):  # aliases, and the names of zero and of combined flags
@@ -144,7 +139,14 @@ class _Call:
         return self._function, ()
 
 
+def _reduce_bytecode(code: CodeType) -> tuple[Any, ...]:
+    """Keep the file name, which cloudpickle drops. Tracebacks and `file_of` need it."""
+    make, arguments = cloudpickle.Pickler.dispatch_table[CodeType](code)
+    return make, (*arguments[:_FILE_NAME], code.co_filename, *arguments[_FILE_NAME + 1 :])
+
+
 _REDUCERS: dict[type, Callable[[Any], Any]] = {
+    CodeType: _reduce_bytecode,
     functools.singledispatchmethod: lambda it: (
         type(it),
         (it.func,),

@@ -24,7 +24,7 @@ from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.runtime.serialization import classes
 from raycons.runtime.serialization.bytecode import PYTHON, check_python
 from raycons.runtime.serialization.origins import is_user_file
-from raycons.runtime.serialization.pickles import dumps_by_value, loads
+from raycons.runtime.serialization.pickles import cloud_pickler, dumps_by_value, loads
 from raycons.runtime.user_code.stored_modules import (
     ModuleContents,
     StoredAssignment,
@@ -173,13 +173,10 @@ def is_loading() -> bool:
 
 def _classes_and_references(code: Any) -> tuple[dict[str, type], list[Any]]:
     """The classes that no module has, and the references of Ray, that are pickled with `code`."""
-    from ray import cloudpickle
-
     found: dict[str, type] = {}
     references: list[Any] = []
-    base: Any = cloudpickle.CloudPickler
 
-    class Pickler(base):  # type: ignore[misc]
+    class Pickler(cloud_pickler()):  # type: ignore[misc]
         def reducer_override(self, part: Any) -> Any:
             if isinstance(part, type) and classes.needs_definition(part):
                 found[part.__qualname__] = part
