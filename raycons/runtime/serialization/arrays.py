@@ -66,7 +66,7 @@ def _has_plain_rows(value: Any) -> bool:
     if numpy is None or type(value) is not numpy.ndarray or value.ndim < 2 or not value.size:
         return False
     dtype = value.dtype
-    if dtype.metadata is not None or dtype.names is not None or numpy.isfortran(value[0]):
+    if dtype.metadata is not None or dtype.names is not None or value[0].flags.fnc:
         return False  # their own pickles keep these
     return dtype.kind in "biufc" and dtype.num < _FIRST_USER_DTYPE
 
