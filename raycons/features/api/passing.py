@@ -58,7 +58,7 @@ class UnpickledCluster(AsyncCluster):
         self._limits: PermitPools | None = None
         if not without_ray():
             try:
-                join_ray(cluster_ref.cluster_spec.name)
+                join_ray(cluster_ref.cluster_spec.name, uuid=cluster_ref.cluster_spec.uuid)
             except ClusterError as error:
                 self._refusal = error
         self.outer_steps = cluster_ref.steps

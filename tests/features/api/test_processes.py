@@ -74,9 +74,12 @@ def test_a_program_connects_where_its_output_is_no_file(cluster: Cluster) -> Non
 
 
 @pytest.mark.parametrize(
-    "method", ["fork", "spawn", pytest.param("forkserver", marks=pytest.mark.long)]
+    "method", ["fork", "forkserver", pytest.param("spawn", marks=pytest.mark.long)]
 )
-def test_a_pool_gets_a_handle_as_an_argument(cluster: Cluster, method: str) -> None:
+def test_a_pool_gets_a_handle_as_an_argument(
+    cluster: Cluster, method: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("RAY_ADDRESS")  # as in a program that has started its own Ray
     kv = cluster.kv()
     with ProcessPoolExecutor(1, multiprocessing.get_context(method)) as pool:
         pool.submit(methodcaller("put", method, b"there"), kv).result(60)

@@ -16,7 +16,7 @@ STORED = Path(__file__).with_name("handles.pickle")
 
 @pytest.fixture
 def handles(monkeypatch: pytest.MonkeyPatch) -> Any:
-    monkeypatch.setattr(passing, "join_ray", lambda name: None)
+    monkeypatch.setattr(passing, "join_ray", lambda name, uuid: None)
     return pickle.loads(STORED.read_bytes())
 
 

@@ -50,7 +50,7 @@ from tests.features.user_functions.ways import mapped
 if __name__ == "__main__":
     data = pathlib.Path("function").read_bytes()
     with mock.patch("tests.features.jobs.maps.in_memory.serialized_function", return_value=data):
-        print(mapped(abs, ["fork", "spawn"]))
+        print(mapped(abs, ["fork", "forkserver", "spawn"]))
 """
 STEP_WORKER = """
 import pathlib, pickle
@@ -64,7 +64,8 @@ if __name__ == "__main__":
         blocking_client(Office()) as client,
         mock.patch("raycons.features.once.blocking.with_client", lambda _, call: call(client)),
     ):
-        print([run_in_task("cluster", method, step, method) for method in ["fork", "spawn"]])
+        methods = ["fork", "forkserver", "spawn"]
+        print([run_in_task("cluster", method, step, method) for method in methods])
     assert "set_up" not in globals()
 """
 
@@ -84,4 +85,4 @@ def test_a_pool_calls_functions_of_the_script(worker: str, tmp_path: Path) -> No
             timeout=100,
         )
         assert ended.returncode == 0, ended.stderr
-    assert ended.stdout == f"{[[100, 104, 116]] * 2}\n"
+    assert ended.stdout == f"{[[100, 104, 116]] * 3}\n"

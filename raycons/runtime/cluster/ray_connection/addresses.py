@@ -14,6 +14,8 @@ from raycons.runtime.cluster.ray_connection.heads import ProbeResult, accepts_co
 from raycons.runtime.cluster.ray_connection.ray_record import read_ray_record
 from raycons.runtime.cluster.ray_connection.tokens import match_auth_mode, restore_auth_mode
 from raycons.runtime.cluster.store_holders import holding_ray_address
+from raycons.runtime.member.ray_support.local_endpoints import local_endpoints
+from raycons.runtime.member.spec import without_run
 from raycons.runtime.ray_internals.host import has_node, running_addresses, started_address
 from raycons.runtime.ray_internals.process import head_address, raylet_socket
 
@@ -23,10 +25,11 @@ POLL_S = 0.2
 _START = "start it, or unset RAY_ADDRESS to use Ray on this host"
 
 
-def address_to_join(cluster: str = "", path: str | None = None) -> str | None:
+def address_to_join(cluster: str = "", path: str | None = None, uuid: str = "") -> str | None:
     """The address for `ray.init` of a Ray that accepts this process; None if there is none to join.
 
-    `cluster` is the one that this process wants to use, and `path` its data root, if known.
+    `cluster` is the one that this process wants to use, and `path` its data root, if known. One
+    in memory is found only by its `uuid`, because programs may each have their own of one name.
 
     Raises ClusterError if RAY_ADDRESS names no Ray, or if the Ray refuses this process.
     """
@@ -37,6 +40,8 @@ def address_to_join(cluster: str = "", path: str | None = None) -> str | None:
     if chosen not in ("", "auto"):
         return _check_address(chosen)
     running = holding_ray_address(cluster, path) if cluster else ""
+    if uuid and not running:
+        running = next((it.head for it in local_endpoints() if without_run(it.uuid) == uuid), "")
     return _any_local_ray(running) if chosen else _preferred_local_ray(running)
 
 

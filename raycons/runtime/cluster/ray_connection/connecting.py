@@ -257,12 +257,12 @@ def join_local_cluster(address: str) -> None:
     _log_worker_deaths()
 
 
-def join_ray(name: str, path: str | None = None) -> None:
+def join_ray(name: str, path: str | None = None, uuid: str = "") -> None:
     """As `join_or_start_ray`, but raises ClusterNotFound if no Ray runs here."""
     global _uses
     with _connecting:
         _uses += 1
-        if not _is_connected() and not _join(name, path):
+        if not _is_connected() and not _join(name, path, uuid):
             raise ClusterNotFound(
                 f"cluster {name!r} cannot be found: Ray is not running here; set RAY_ADDRESS, or "
                 "call ray.init(address=...), or raycons.start(...)"
@@ -270,7 +270,7 @@ def join_ray(name: str, path: str | None = None) -> None:
         _prepare_exit()
 
 
-def _join(name: str, path: str | None) -> bool:
+def _join(name: str, path: str | None, uuid: str = "") -> bool:
     """Join the Ray of RAY_ADDRESS, the one that runs the cluster `name` on this host, or a lasting
     one here; returns False if there is none.
 
@@ -279,7 +279,7 @@ def _join(name: str, path: str | None) -> bool:
     """
     global _joining
     refuse_green_threads("Ray", "connect before the patch, as with gunicorn --preload")
-    address = address_to_join(name, path)
+    address = address_to_join(name, path, uuid)
     if address is None:
         return False
     log.info("event=ray-join address=%s", address)
