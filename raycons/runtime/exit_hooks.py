@@ -9,7 +9,9 @@ import atexit
 import signal
 import sys
 import threading
+import weakref
 from collections.abc import Callable
+from functools import partial
 from types import FrameType
 
 from raycons.runtime.ray_internals import patches
@@ -18,7 +20,8 @@ from raycons.runtime.system.own import skip_destructors
 
 _work: list[Callable[[], None]] = []
 _last_work: list[Callable[[], None]] = []
-_waits = False  # for the end of the program
+# The handler that `atexit` holds. In each child that it forks, `multiprocessing` drops them all.
+_handlers: weakref.WeakSet[Callable[[], None]] = weakref.WeakSet()
 _is_hooked = False
 _got_sigterm = False
 
@@ -38,7 +41,7 @@ def after_all_other_work(work: Callable[[], None]) -> None:
 
 
 def is_ending() -> bool:
-    """Whether the program has ended, and Python starts no more threads.
+    """Whether the program has ended, and thread pools accept no more work.
 
     >>> is_ending()
     False
@@ -99,10 +102,8 @@ def skip_ray_shutdown() -> None:
 
 
 def _wait_for_the_end() -> None:
-    global _waits
-    if not _waits and "ray" in sys.modules:
-        atexit.register(_end)
-        _waits = True
+    if not _handlers and "ray" in sys.modules:
+        _handlers.add(atexit.register(partial(_end)))
 
 
 def _end() -> None:

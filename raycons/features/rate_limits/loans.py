@@ -12,14 +12,13 @@ import asyncio
 import concurrent.futures
 import contextlib
 import math
-import multiprocessing.util
 import os
 import queue
 import random
 import threading
 import weakref
 from collections.abc import Callable
-from functools import cache, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raycons import errors
@@ -110,7 +109,6 @@ class PermitPools:
         self._is_watched = False  # see `_watch_loop`
         _all.add(self)
         before_ray_ends(return_unused_permits)
-        _before_child_exits(os.getpid())
 
     @classmethod
     def of(cls, client: AsyncClient) -> PermitPools:
@@ -429,13 +427,6 @@ def _forget_after_fork() -> None:
 
 
 os.register_at_fork(after_in_child=_forget_after_fork)
-
-
-@cache  # once in each process
-def _before_child_exits(pid: int) -> None:
-    """A forked child of `multiprocessing` ends without the handlers of `atexit`."""
-    if multiprocessing.parent_process() is not None:
-        multiprocessing.util.Finalize(None, return_unused_permits, exitpriority=0)
 
 
 def awaited_limiters() -> list[str]:

@@ -7,6 +7,7 @@ process's background loop, so one clock times all operations and all steps.
 import asyncio
 import contextlib
 import math
+import os
 import shutil
 import tempfile
 import time
@@ -67,6 +68,7 @@ PATIENCE_S = 2.0  # a slower observation continues in the background
 LINGER_S = 1.0
 
 _open: set[RayBase] = set()
+os.register_at_fork(after_in_child=_open.clear)  # only the parent closes them
 
 
 class RayBase(ABC):

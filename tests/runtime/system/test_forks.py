@@ -3,6 +3,7 @@
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -43,3 +44,25 @@ def test_a_new_child_ends_or_calls_the_handler_of_the_program(
 ) -> None:
     program = PROGRAM.format(handler=handler, works=works)
     assert int(subprocess.check_output([sys.executable, "-c", program], timeout=60)) == code
+
+
+EXITS = """
+import multiprocessing, ray
+from raycons.runtime.exit_hooks import before_ray_ends
+
+def child(method):
+    before_ray_ends(lambda: print(method, flush=True))
+
+if __name__ == "__main__":
+    for method in multiprocessing.get_all_start_methods():
+        process = multiprocessing.get_context(method).Process(target=child, args=[method])
+        process.start()
+        process.join()
+"""
+
+
+@pytest.mark.usefixtures("processes")
+def test_a_child_of_multiprocessing_does_its_work_at_exit_once(tmp_path: Path) -> None:
+    (tmp_path / "main.py").write_text(EXITS)
+    printed = subprocess.check_output([sys.executable, tmp_path / "main.py"], text=True)
+    assert sorted(printed.split()) == ["fork", "forkserver", "spawn"]
