@@ -5,6 +5,7 @@ The result also counts faults, elections and other events: a campaign without th
 
 import multiprocessing
 import time
+import warnings
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -80,7 +81,8 @@ def simulate(
     findings: list[SeedFailure] = []
     coverage: Counter[str] = Counter()
     events, trace = 0, 0
-    for outcome in _run_seeds(protocol, range(first_seed, first_seed + seeds), seconds, jobs):
+    run = partial(simulator_for(protocol).run, seconds=seconds)
+    for outcome in map_in_forks(run, range(first_seed, first_seed + seeds), jobs, SEEDS_PER_CHUNK):
         events += outcome.events
         trace = hash((trace, outcome.trace))
         coverage.update(outcome.coverage)
@@ -105,16 +107,18 @@ def simulate(
     )
 
 
-def _run_seeds(
-    protocol: str, seeds: Iterable[int], seconds: float, jobs: int
-) -> Iterator[SeedResult]:
-    run = partial(simulator_for(protocol).run, seconds=seconds)
+def map_in_forks[T, R](
+    run: Callable[[T], R], items: Iterable[T], jobs: int, chunk: int = 1
+) -> Iterator[R]:
+    """The results in order, from `jobs` processes that each take `chunk` items at a time."""
     if jobs == 1:
-        yield from map(run, seeds)
+        yield from map(run, items)
         return
     # Fork, so that a bug that a test has planted also exists in the worker processes.
-    with multiprocessing.get_context("fork").Pool(jobs) as pool:
-        yield from pool.imap(run, seeds, SEEDS_PER_CHUNK)
+    with warnings.catch_warnings(action="ignore"):  # about other threads; simulations need none
+        pool = multiprocessing.get_context("fork").Pool(jobs)
+    with pool:
+        yield from pool.imap(run, items, chunk)
 
 
 def _seed_failure(protocol: str, seconds: float, outcome: SeedResult) -> SeedFailure:

@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -96,9 +97,11 @@ def test_a_long_campaign_finds_nothing_and_misses_nothing() -> None:
 
 
 @pytest.mark.usefixtures("processes")
-def test_jobs_do_not_change_the_result() -> None:
-    alone = simulate("raft", 3, seconds=1.0)
-    shared = simulate("raft", 3, seconds=1.0, jobs=2)
+def test_jobs_do_not_change_the_result(recwarn: pytest.WarningsRecorder) -> None:
+    with ThreadPoolExecutor() as threads:  # with which Python warns about a fork
+        alone = threads.submit(simulate, "raft", 3, seconds=1.0).result()
+        shared = simulate("raft", 3, seconds=1.0, jobs=2)
+    assert not [each for each in recwarn if each.category is DeprecationWarning]
     assert (alone.trace, alone.events, alone.coverage) == (
         shared.trace,
         shared.events,

@@ -4,16 +4,15 @@ A campaign runs seeds in order until an invariant is violated. Several campaigns
 seeds show how much the result depends on luck.
 """
 
-import multiprocessing
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from statistics import median
 
 import msgspec
 from msgspec.structs import replace
 
 from raycons.errors import BadArgument
-from raycons.lab.simulation.campaign import DEFAULT_SECONDS
+from raycons.lab.simulation.campaign import DEFAULT_SECONDS, map_in_forks
 from raycons.lab.simulation.mutants.registry import Mutant, find
 from raycons.lab.simulation.phases import SeedResult
 from raycons.lab.simulation.protocols import simulator_for
@@ -110,7 +109,7 @@ def run_campaigns(
         for mutant in mutants
         for number in range(campaigns)
     ]
-    detections = _detections(tasks, jobs)
+    detections = map_in_forks(_run_task, tasks, jobs)
     results: list[MutantResult] = []
     for mutant in mutants:
         results.append(summarize(mutant, [next(detections) for _ in range(campaigns)], seconds))
@@ -120,14 +119,6 @@ def run_campaigns(
 
 
 Task = tuple[str, int, int, float]
-
-
-def _detections(tasks: list[Task], jobs: int) -> Iterator[Detection | None]:
-    if jobs == 1:
-        yield from map(_run_task, tasks)
-        return
-    with multiprocessing.get_context("fork").Pool(jobs) as pool:
-        yield from pool.imap(_run_task, tasks)
 
 
 def _run_task(task: Task) -> Detection | None:
