@@ -1,5 +1,6 @@
 """Stores the text of a program's own modules, and imports them from it in another process."""
 
+import multiprocessing
 import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -73,11 +74,14 @@ def stored_modules(specs: Mapping[str, ModuleSpec]) -> Iterator[tuple[str, Store
             yield name, StoredModule(os.fsencode(spec.origin or ""), text, paths)
 
 
-def import_from(modules: dict[str, StoredModule]) -> None:
-    """Have this process import these modules from their stored text."""
+def import_from(modules: dict[str, StoredModule]) -> _StoredModuleFinder:
+    """Have this process, and those of its `multiprocessing`, import these stored modules."""
     _finder.modules = modules
     if _finder not in sys.meta_path:
         sys.meta_path.insert(0, _finder)
+    # Each `Process` has a copy of this, which its child unpickles before the target.
+    vars(multiprocessing.current_process())["_config"]["raycons-modules"] = _finder
+    return _finder
 
 
 class _StoredModuleFinder:
@@ -85,6 +89,9 @@ class _StoredModuleFinder:
 
     def __init__(self) -> None:
         self.modules: dict[str, StoredModule] = {}
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return import_from, (self.modules,)
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, *_: object

@@ -318,8 +318,11 @@ def test_a_forked_child_has_no_deadline() -> None:
 
 
 @pytest.mark.usefixtures("processes")
-def test_a_process_of_multiprocessing_ends_and_a_pool_that_calls_share_does_not() -> None:
-    context = multiprocessing.get_context("spawn")
+@pytest.mark.parametrize("method", ["forkserver", "spawn"])
+def test_a_process_of_multiprocessing_ends_and_a_pool_that_calls_share_does_not(
+    method: str,
+) -> None:
+    context = multiprocessing.get_context(method)
     child = context.Process(target=time.sleep, args=[60], daemon=True)
 
     async def call() -> None:

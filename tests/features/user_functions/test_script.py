@@ -1,4 +1,4 @@
-"""`multiprocessing` in a unit or a remote step can use the functions of the script."""
+"""`multiprocessing` in a unit or a remote step can use the script and its modules."""
 
 import subprocess
 import sys
@@ -10,6 +10,7 @@ SCRIPT = """
 import functools, multiprocessing, pathlib, sys, typing
 from concurrent.futures import ProcessPoolExecutor
 from ray import cloudpickle
+import helper
 from raycons.features.jobs.maps.code.functions import serialize_function
 
 class Square(typing.NamedTuple):
@@ -36,6 +37,8 @@ class Unit:
     def __call__(self, method):
         with ProcessPoolExecutor(1, multiprocessing.get_context(method), set_up, [100]) as pool:
             found = list(pool.map(self.function, range(3)))
+        with ProcessPoolExecutor(1, multiprocessing.get_context(method)) as pool:
+            assert pool.submit(helper.version).result() == helper.version()
         assert {type(each) for each in found} == {Square}
         return [each.value for each in found]
 
@@ -75,6 +78,8 @@ if __name__ == "__main__":
 def test_a_pool_calls_functions_of_the_script(worker: str, tmp_path: Path) -> None:
     root = Path(__file__).parents[3]
     for text in (SCRIPT, f"import sys; sys.path.append({str(root)!r})\n{worker}"):
+        # The file is edited after the script has stored it.
+        (tmp_path / "helper.py").write_text(f"def version(): return {text is SCRIPT}")
         (tmp_path / "main.py").write_text(text)
         ended = subprocess.run(
             [sys.executable, "main.py"],
