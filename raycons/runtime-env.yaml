@@ -8,6 +8,7 @@ pip: # the project's dependencies, but for what Ray brings
   - cronsim>=2.7
   - h11>=0.16
   - hpack>=4.0
+  - msgpack>=1.1.2 # Ray brings it, but accepts older ones
   - msgspec>=0.23
   - numpy>=2.3.2
   - platformdirs>=4.0
