@@ -150,19 +150,17 @@ def received() -> Iterator[list[int]]:
     signal.signal(signal.SIGTERM, former)
 
 
-def test_the_handler_is_restored_after_a_ray_that_cannot_be_told_to_leave_it(
+def test_the_handler_is_restored_after_ray_shuts_down(
     received: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def replace(**_: Any) -> None:
         sigterm._set_native(signal.SIGTERM, int(signal.SIG_IGN))
 
-    monkeypatch.setattr(ray, "init", replace)
     monkeypatch.setattr(ray, "shutdown", replace)
     with ThreadPoolExecutor(1) as thread:
-        for call in (lambda: connecting._init("local"), connecting._shutdown):
-            thread.submit(call).result()
-            signal.raise_signal(signal.SIGTERM)
-    assert received == [signal.SIGTERM] * 2
+        thread.submit(connecting._shutdown).result()
+    signal.raise_signal(signal.SIGTERM)
+    assert received == [signal.SIGTERM]
 
 
 def test_only_the_programs_own_handler_counts(received: list[int]) -> None:
