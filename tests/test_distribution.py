@@ -57,7 +57,6 @@ def source(processes: None, tmp_path_factory: pytest.TempPathFactory) -> Path:
     (clone / "tests" / "test_stray.py").touch()
     archive = build("sdist", clone, tmp_path_factory.mktemp("sdist"))
     with tarfile.open(archive) as files:
-        files.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         files.extractall(unpacked)
     return unpacked / f"raycons-{raycons.__version__}"
 

@@ -186,7 +186,7 @@ def _pickle_as(thing: Any, former: str) -> None:
         return
     first_line = vars(thing).get("__firstlineno__")
     thing.__module__, thing.__qualname__ = _PREFIX + module, name
-    if first_line is not None:  # `inspect` needs it from Python 3.13 on, which has just deleted it
+    if first_line is not None:  # `inspect` needs it, and a new `__module__` has deleted it
         thing.__firstlineno__ = first_line
 
 

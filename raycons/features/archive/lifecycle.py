@@ -199,7 +199,7 @@ def _end_of_program() -> None:
         if is_head_lost():
             continue  # and with it the archiver; a call would wait for both
         call = archiver.finish if started_ray_here() else archiver.sync
-        try:  # in this thread: Python starts no other one now
+        try:  # in this thread: pools accept no more work now
             blocked_reason, _ = ray.get(call.remote(FINISH_S), timeout=FINISH_S + MARGIN_S)
         except ray.exceptions.ActorDiedError:
             continue  # another program has stopped the cluster

@@ -34,7 +34,7 @@ from raycons.features.user_functions.deadlines import clock_stopped
 from raycons.runtime.client.background import MAX_SLEEP_S, AwaitedCall, background
 from raycons.runtime.client.names import decode_name
 from raycons.runtime.client.timers import ResettableTimer
-from raycons.runtime.exit_hooks import before_ray_ends, is_ending
+from raycons.runtime.exit_hooks import before_ray_ends
 from raycons.runtime.green_threads import new_lock, new_mailbox
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.state_machines.kv.rate_limits.messages import (
@@ -349,7 +349,7 @@ class PermitPools:
         A program's loop may stop at any time without closing the client: in `asyncio.run`, or in an
         actor that ends.
         """
-        if self._is_watched or is_ending():  # then Python starts no thread
+        if self._is_watched:
             return
         own = background().loop
         if self._loop is not own:

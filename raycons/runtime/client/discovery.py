@@ -63,7 +63,7 @@ class Discovery:
             self._search = None  # this task, which closing must not cancel
             await self._close(error)
         except (errors.RayconsError, RuntimeError) as error:
-            # RuntimeError: Python starts no thread for the search.
+            # RuntimeError: the search gets no thread.
             self._core.absence = str(error)
             if self._core.absence not in self._logged:
                 self._logged.add(self._core.absence)

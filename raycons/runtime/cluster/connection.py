@@ -260,7 +260,7 @@ class ClusterLocator:
             async with self.asking:
                 found = await search_members(self.cluster_spec)
         except (Unavailable, RuntimeError) as error:
-            if is_ending():  # Python starts no thread for the search, and Ray ends, too
+            if is_ending():  # Ray ends, too
                 await asyncio.Event().wait()
             if await self._is_in_vain():
                 raise Unreachable(str(error)) from error
@@ -339,7 +339,6 @@ async def _any_port_open(members: Mapping[PeerId, Address]) -> bool:
 
 async def _accepts_connections(at: Address) -> bool:
     try:
-        # Python 3.11's `wait_for` ignores a cancellation that arrives as the probe ends.
         async with asyncio.timeout(CONNECT_S):
             await probe(at.host, at.port)
     except OSError, TimeoutError:

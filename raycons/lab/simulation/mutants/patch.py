@@ -6,8 +6,6 @@ referenced, as in a table of handlers or a bound method. An edit whose text is n
 is an error: a mutant that changes nothing would look like one that the simulator misses.
 """
 
-import __future__
-
 import ast
 import inspect
 import textwrap
@@ -68,8 +66,7 @@ def _compile(function: FunctionType, text: str) -> CodeType:
     names = function.__code__.co_freevars  # `__class__`, if the method uses `super()`
     tree = ast.parse(f"def around({', '.join(names)}):\n{textwrap.indent(text, '    ')}")
     ast.increment_lineno(tree, function.__code__.co_firstlineno - 2)
-    flags = __future__.annotations.compiler_flag
-    module = compile(tree, function.__code__.co_filename, "exec", flags, dont_inherit=True)
+    module = compile(tree, function.__code__.co_filename, "exec", dont_inherit=True)
     around = next(constant for constant in module.co_consts if isinstance(constant, CodeType))
     return next(
         constant

@@ -48,7 +48,6 @@ class Dialect:
         between, quote, escape = map(re.escape, (delimiter, self.quote, self.escape))
         spaces = b" *+" * is_spaced
         padding = b"" if delimiter == b" " else b" *+"
-        # Repeated groups are atomic: before Python 3.11.5, `(?:...)*+` keeps a failed last round.
         plain = b"[^%b%b]*+" % (quote, escape) if quote else b""
         special = b"[%b%b%b\r\n]" % (between, re.escape(options.quotechar or '"').encode(), escape)
         quote = quote or _NEVER
@@ -57,12 +56,12 @@ class Dialect:
             pairs += b"|%b(?s:.)" % escape
         if escape and not self.quote:
             bare = b"[^%b%b\n]*+" % (between, escape)
-            bare += rb"(?>%b(?s:.|\Z)%b)*+" % (escape, bare)
-        inside = b"%b(?>(?:%b)%b)*+" % (plain, pairs, plain)
+            bare += rb"(?:%b(?s:.|\Z)%b)*+" % (escape, bare)
+        inside = b"%b(?:(?:%b)%b)*+" % (plain, pairs, plain)
         field = rb"%b(?:%b%b\r*+|(?!%b)%b)" % (spaces, quote + inside + quote, padding, quote, bare)
-        leading = b"(?>%b%b)*+" % (field, between)
+        leading = b"(?:%b%b)*+" % (field, between)
         self._record = re.compile(leading + field + b"\n")
-        self._records = re.compile(b"(?>%b)*+" % self._record.pattern)
+        self._records = re.compile(b"(?:%b)*+" % self._record.pattern)
         self._open = re.compile(rb"%b%b(?:%b%b|%b)\Z" % (leading, spaces, quote, inside, bare))
         self._field = re.compile(
             rb"%b(?:%b(%b)%b(%b)(?=%b|\Z)|(%b))"
