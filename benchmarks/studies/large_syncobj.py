@@ -65,9 +65,9 @@ class Orders(SyncObj):  # type: ignore[misc]  # it has no types
 
 def serve(*arguments: Any) -> None:
     """Be a replica until the parent ends."""
-    parent, _ = os.getppid(), Orders(*arguments)
-    while os.getppid() == parent:
-        time.sleep(0.5)
+    if parent := multiprocessing.parent_process():
+        _ = Orders(*arguments)
+        parent.join()
 
 
 def measure(entries: int, folder: Path, addresses: list[str]) -> dict[str, float]:
