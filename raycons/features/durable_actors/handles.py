@@ -53,7 +53,7 @@ from raycons.runtime.cluster.ray_connection.private_ray import check_ray_alive
 from raycons.runtime.forks import refuse_fork
 from raycons.runtime.member.ray_support.lookup import call_in_thread, ray_connection_id
 from raycons.runtime.serialization.classes import register_class
-from raycons.runtime.serialization.pickles import dumps_by_value
+from raycons.runtime.serialization.pickles import ByValue, dumps_by_value
 from raycons.runtime.user_code.class_code import note_statement
 from raycons.util import thread_locks
 from raycons.util.formatting import brief
@@ -206,7 +206,7 @@ class DurableClass[T]:
                 max_task_retries=-1,
                 **{**options, "max_concurrency": concurrency},
             )
-            .remote(cluster, name, kind, version, revival, *arguments, **named)
+            .remote(cluster, name, ByValue(kind), version, revival, *arguments, **named)
         )
         warn_if_edited(host, name, kind, version)
         names, calls = tuple(callable_methods(kind)), method_options(kind)

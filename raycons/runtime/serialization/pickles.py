@@ -118,6 +118,16 @@ def dumps_by_value(value: Any) -> bytes:
     return with_python_version(_by_value(value))
 
 
+class ByValue:
+    """An argument for Ray that arrives as `code`. Ray's own pickler fails on some annotations."""
+
+    def __init__(self, code: Any) -> None:
+        self._code = code
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return pickle.loads, (_by_value(self._code),)
+
+
 def _by_name(value: Any, reduce: Reducer | None = None) -> bytes:
     if type(value) in _ATOMS or not (reduce or views.may_exist()):
         return pickle.dumps(value, pickle.HIGHEST_PROTOCOL)

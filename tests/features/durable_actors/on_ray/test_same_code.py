@@ -13,7 +13,10 @@ from raycons.features.api.blocking import Cluster
 from tests.runtime.cluster.cluster_factory import ClusterFactory
 
 JOBS = """
-import enum, os, signal, sys, ray, raycons
+import enum, os, signal, sys, typing, ray, raycons
+
+if typing.TYPE_CHECKING:
+    from decimal import Decimal
 
 class Outcome:
     class Kind(enum.Enum):
@@ -30,7 +33,7 @@ class Budget:
         self.state = Budget.State.OPEN if hasattr(Budget, "State") else self.State.OPEN
         self.kinds = {Outcome.Kind.GOOD: 1}
 
-    def spend(self):
+    def spend(self) -> Decimal:
         assert self.state is self.State.OPEN, self.state
         assert self.kinds[Outcome.Kind.GOOD] == 1
         self.left -= 1
