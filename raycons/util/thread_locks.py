@@ -50,7 +50,7 @@ def RLock() -> Lock:  # noqa: N802 - as in `threading`
     return Lock(threading.RLock())
 
 
-class Condition(_SafeWith, threading.Condition):  # type: ignore[misc]
+class Condition(_SafeWith, threading.Condition):
     """A `threading.Condition` with its own lock."""
 
     def __init__(self) -> None:
