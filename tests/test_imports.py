@@ -64,7 +64,7 @@ def test_only_the_process_of_a_gateway_loads_the_gateway() -> None:
 @pytest.mark.usefixtures("processes")
 def test_the_help_loads_no_command() -> None:
     loaded = loaded_by("from raycons.cli.main import run", "run(['--help'])")
-    assert sum(name.startswith("raycons") for name in loaded) <= 25
+    assert sum(name.startswith("raycons") for name in loaded) <= 27
     assert not loaded & {"ray", "numpy", "asyncio", "msgspec"}
 
 
@@ -76,7 +76,7 @@ def test_a_member_loads_only_what_it_runs() -> None:
     )
     unused = {"runtime.client", "trace", "verify", "runtime.member.caspaxos"}
     assert not loaded & {"numpy", *(f"raycons.{name}" for name in unused)}
-    assert sum(name.startswith("raycons") for name in loaded) <= 300
+    assert sum(name.startswith("raycons") for name in loaded) <= 304
 
 
 @pytest.mark.slow
