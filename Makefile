@@ -165,7 +165,7 @@ lower-bounds: setup ## test each feature once with the oldest dependencies that 
 $(OTHER)/release: | $(STAMP)
 	@test -x $(OTHER)/bin/python || python3.11 -m venv $(OTHER) 2>/dev/null || \
 	{ rm -rf $(OTHER); $(call conda,$(OTHER),python=3.11 pip); }
-	@mkdir -p $@.new && git archive bec55322 | tar -x -C $@.new
+	@mkdir -p $@.new && git archive bec55322 ':!tests' | tar -x -C $@.new
 	@$(OTHER)/bin/python $(INSTALL) -c $@.new/constraints.txt ./$@.new pydantic
 	@mv $@.new $@
 
