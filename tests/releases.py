@@ -24,6 +24,13 @@ VERSIONS = {
 }
 RELEASES = ("514b2f56", *VERSIONS.values())  # the first is an earlier 0.1.0, with format 2
 
+# Python 3.11, and raycons 0.10.0, which is the last release for it.
+OTHER_PYTHON = ROOT / ".venv-other-python" / "bin" / "python"
+OTHER_RELEASE = ROOT / ".venv-other-python" / "release"
+needs_other_python = pytest.mark.skipif(
+    not OTHER_RELEASE.exists(), reason="`make other-python` installs it"
+)
+
 
 def check_out(commit: str, folder: Path, part: str = "raycons") -> Path:
     """Put this part of `commit` into the new `folder`; skips the test without that commit."""

@@ -29,8 +29,6 @@ from tests.runtime.cluster.cluster_factory import ClusterFactory
 from tests.runtime.objects import programs
 from tests.runtime.objects.idioms import IDIOMS
 
-OTHER_PYTHON = releases.ROOT / ".venv-other-python" / "bin" / "python"
-
 # It follows the program of a stage.
 DRIVER = """
 import sys, warnings, raycons
@@ -169,7 +167,7 @@ raycons.stop(name)
 """
 IMPOSSIBLE = """
 import pytest
-with pytest.raises(raycons.PythonMismatch, match="Nothing was changed: start or restore the"):
+with pytest.raises(raycons.PythonMismatch, match="with Python 3.11 and raycons 0.10.0"):
     start()
 """
 CRASH = """
@@ -187,19 +185,21 @@ for pid in pids:
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.skipif(not OTHER_PYTHON.exists(), reason="`make other-python` installs it")
+@releases.needs_other_python
 def test_a_cluster_moves_to_another_python(sandbox: Sandbox, tmp_path: Path) -> None:
-    titles = [title for title in IDIOMS if not title.endswith(")")]
+    newer = ("type statement", "type parameters", "forward reference", "name for the type checker")
+    titles = [title for title in IDIOMS if title not in newer]
     first = 'compare(cluster := start())\ncluster.kv().put("key", b"value")\nraycons.stop(name)'
-    for stage, steps, python in [
-        ("first", first, sys.executable),
-        ("reorder", REFUSED, OTHER_PYTHON),
-        ("restart", CRASH, sys.executable),
-        ("reorder", IMPOSSIBLE, OTHER_PYTHON),
-        ("restart", "start()\nraycons.stop(name)", sys.executable),
-        ("reorder", MOVED, OTHER_PYTHON),
+    old = {"python": releases.OTHER_PYTHON, "tree": releases.OTHER_RELEASE}
+    for stage, steps, installed in [
+        ("first", first, old),
+        ("reorder", REFUSED, {}),
+        ("restart", CRASH, old),
+        ("reorder", IMPOSSIBLE, {}),
+        ("restart", "start()\nraycons.stop(name)", old),
+        ("reorder", MOVED, {}),
     ]:
-        run_stage(tmp_path, "script", titles, stage, steps, sandbox.environment, python=python)
+        run_stage(tmp_path, "script", titles, stage, steps, sandbox.environment, **installed)
 
 
 class Counter:

@@ -1,0 +1,120 @@
+"""The data that each release stored on Python 3.11 opens. `frozen.py` writes and checks it."""
+
+import json
+import os
+import subprocess
+import sys
+import tarfile
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raycons.lab import load
+from raycons.runtime.member.protocol import GROUP
+from raycons.runtime.member.storage.layout import GroupKeys, read_state_header
+from raycons.runtime.member.storage.state import WriteBehindState
+from raycons.runtime.state_machines.journal import Journal
+from raycons.runtime.store import directory
+from tests import releases
+from tests.cli.sandbox import Sandbox
+from tests.compatibility import frozen
+
+SAMPLES = sorted(Path(__file__).with_name("samples").glob("*.tar.xz"))
+# The orders of each class that has calls after its snapshot.
+UNSAVED = {"class_crash": [1, 2, 3], "class_backup": [1, 2], "class_archive": [1]}
+
+type Step = Callable[..., Any]
+
+
+@pytest.fixture(params=SAMPLES, ids=lambda path: path.name.removesuffix(".tar.xz"))
+def sample(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[str], Path]:
+    """Unpacks one part of a release's sample into `tmp_path`."""
+
+    def unpack(part: str) -> Path:
+        with tarfile.open(request.param) as tar:
+            tar.extractall(tmp_path, (it for it in tar if it.name.split("/")[0] == part))
+        if not (tmp_path / part).exists():
+            pytest.skip(f"this release has no {part}")
+        return tmp_path / part
+
+    return unpack
+
+
+@pytest.fixture
+def step(sandbox: Sandbox, tmp_path: Path) -> Step:
+    """Runs a function of `frozen.py` as a program; returns the JSON that it printed last."""
+
+    def run(name: str, *arguments: str, python: Path | str = sys.executable) -> Any:
+        tree = releases.ROOT if python == sys.executable else releases.OTHER_RELEASE
+        done = subprocess.run(
+            [python, "-P", frozen.__file__, name, tmp_path, *arguments],
+            env=sandbox.environment | {"PYTHONPATH": os.fspath(tree)},
+            cwd=tmp_path,
+            capture_output=True,
+            text=True,
+            timeout=280,
+            check=False,
+        )
+        assert done.returncode == 0, done.stderr[-4000:]
+        lines = [line for line in done.stdout.splitlines() if line.startswith(("[", "{"))]
+        return json.loads(lines[-1]) if lines else None
+
+    return run
+
+
+@pytest.mark.parametrize("part", ["disks", "backup", "archive"])
+def test_keys_queues_actors_and_jobs_open(sample: Step, step: Step, part: str) -> None:
+    sample(part)
+    step(f"open_{part}")
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("error::UserWarning")  # `load` warns of a file that it skips
+def test_experiments_and_a_sweep_open(sample: Step) -> None:
+    found = frozen.lab_tables(lab := sample("lab"))
+    for name, columns in json.loads(sample("lab.json").read_text()).items():
+        assert {it: found[name][it] for it in columns} == columns  # later versions may add some
+        assert "svg" in load(lab / name)._repr_html_()
+
+
+def test_a_stopped_class_moves(sample: Step, step: Step) -> None:
+    sample("class")
+    assert step("move", "class") == ["1 is PAID", "9 is PAID"]
+
+
+def stored(path: Path) -> dict[object, object]:
+    """The files of a backup or an archive, or each member's snapshot of the object."""
+    if not (path / "shop" / "replica-1").exists():
+        return {it: it.read_bytes() for it in (path, *path.rglob("*")) if it.is_file()}
+    snapshots: dict[object, object] = {}
+    for id in (1, 2, 3):
+        with (
+            closing(directory.open(path, "shop", id)) as opened,
+            closing(opened.open_store()) as store,
+        ):
+            generation = read_state_header(store, GROUP).generation
+            state = WriteBehindState(store, GROUP, generation, header_key=GroupKeys(GROUP).state)
+            snapshots[id], _ = Journal(state).load()
+    return snapshots
+
+
+@pytest.mark.parametrize("part", UNSAVED)
+def test_a_class_with_unsaved_calls_asks_for_0_10(sample: Step, step: Step, part: str) -> None:
+    before = stored(path := sample(part))
+    assert "with Python 3.11 and raycons 0.10.0, and stop it" in step("move", part)["refused"]
+    after = stored(path)
+    assert [key for key in before if after.get(key) != before[key]] == []
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@releases.needs_other_python
+@pytest.mark.parametrize("part", UNSAVED)
+def test_a_refused_class_moves_to_another_python(sample: Step, step: Step, part: str) -> None:
+    sample(part)
+    assert "refused" in step("move", part)
+    step("last_start", part, python=releases.OTHER_PYTHON)
+    assert step("move", part) == [f"{id} is PAID" for id in (*UNSAVED[part], 9)]
