@@ -42,7 +42,8 @@ class File:
 
     def __fspath__(self) -> str:
         if not self.is_local:
-            raise TypeError(
+            # `Path` replaces the message of a TypeError, and `os.path.exists` hides a ValueError.
+            raise NotImplementedError(
                 f"{self.path} is in a bucket and has no local path: use file.open() or "
                 "`with file.as_local() as path`"
             )

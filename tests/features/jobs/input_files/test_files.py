@@ -90,7 +90,7 @@ class Rules:
         if file.is_local:
             assert Path(file).stat().st_size == file.size
         else:
-            with pytest.raises(TypeError, match=r"file\.open\(\)"):
+            with pytest.raises(NotImplementedError, match=r"file\.open\(\)"):
                 Path(file)
 
     @pytest.mark.parametrize("later", [b"b" * (3 << 20), b"short"], ids=["same size", "shorter"])
