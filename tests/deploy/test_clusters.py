@@ -115,15 +115,10 @@ def test_a_head_under_autoscaler_v2_forgets_its_dead_nodes(
 
 
 @pytest.mark.usefixtures("processes")
-@pytest.mark.parametrize(
-    ("version", "is_v2", "expected"),
-    [("2.55.0", "0", ""), ("2.56.1", "0", ""), ("2.57.0", "0", "rocksdb"), ("2.57.0", "true", "")],
-)
+@pytest.mark.parametrize(("is_v2", "expected"), [("0", "rocksdb"), ("true", "")])
 def test_the_head_keeps_its_state_on_disk_only_where_ray_can(
-    tmp_path: Path, version: str, is_v2: str, expected: str
+    tmp_path: Path, is_v2: str, expected: str
 ) -> None:
-    packages = tmp_path / "raycons-venv/lib/python3.14/site-packages"
-    (packages / f"ray-{version}.dist-info").mkdir(parents=True)
     script = f'set -e; . "{ROOT}/deploy/ray.env"; echo -n "$RAY_gcs_storage"'
     autoscaler = {"RAY_enable_autoscaler_v2": is_v2, "RAY_CLOUD_INSTANCE_ID": "head"}
     environment = {"HOME": str(tmp_path), "PATH": "/usr/bin:/bin", **autoscaler}

@@ -3,9 +3,7 @@
 import asyncio
 import time
 
-from raycons.errors import Unsupported
 from raycons.lab.chaos.nodes import Nodes
-from raycons.runtime.ray_internals.gcs import FIRST_ROCKSDB_RAY, supports_rocksdb
 
 OUTAGE_S = (2.0, 20.0)  # the range of its duration; after 60 s Ray ends the processes of its nodes
 
@@ -26,12 +24,7 @@ class GcsOutage:
         self._since: float | None = None
 
     async def inject(self) -> None:
-        """Kill the GCS. Raises Unsupported if this version of Ray could not recover."""
-        if not supports_rocksdb():
-            raise Unsupported(
-                f"a restart of the GCS needs Ray {FIRST_ROCKSDB_RAY} or later: upgrade Ray, or "
-                "choose other faults"
-            )
+        """Kill the GCS."""
         self._since = time.monotonic()
         await self._nodes.kill_gcs()
 

@@ -17,7 +17,7 @@ from uuid import uuid4
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.runtime.cluster.ray_connection.connecting import ENVIRONMENT, join_local_cluster
-from raycons.runtime.ray_internals import gcs, local_nodes
+from raycons.runtime.ray_internals import local_nodes
 from raycons.runtime.system.processes import descendants
 
 STORE_BYTES = 80 * 1024 * 1024  # for Ray's objects, which are not used
@@ -178,8 +178,6 @@ def _durable_gcs(root: Path) -> dict[str, Any]:
     user-guides/kuberay-gcs-rocksdb-ft.html, alpha). By default it is in memory, and lost with the
     process.
     """
-    if not gcs.supports_rocksdb():
-        return {}
     root.mkdir()
     return {"gcs_storage": "rocksdb", "gcs_storage_path": str(root)}
 

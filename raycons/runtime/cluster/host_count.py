@@ -38,15 +38,9 @@ from raycons.util.numeric import whole_number
 POLL_S = 1.0  # between two checks
 INSPECT_S = 1.0  # a start does not wait longer for a warning
 
-_IN_MEMORY = (
-    "Ray's head keeps its state in memory: when it restarts, Ray and all members stop on every host"
-)
 NO_PERSISTENCE_WARNING = (
-    f"{_IN_MEMORY}. Start it with RAY_gcs_storage=rocksdb and RAY_gcs_storage_path, as in "
-    "deploy/ray.env"
-)
-OLD_RAY_WARNING = (
-    f"{_IN_MEMORY}. Upgrade to Ray {gcs.FIRST_ROCKSDB_RAY} or later, which can keep it on disk"
+    "Ray's head keeps its state in memory: when it restarts, Ray and all members stop on every "
+    "host. Start it with RAY_gcs_storage=rocksdb and RAY_gcs_storage_path, as in deploy/ray.env"
 )
 NO_ARCHIVE_WARNING = (
     "The data is lost with this host's disk, unless the cluster has an archive: start(..., "
@@ -114,7 +108,7 @@ async def head_warnings() -> tuple[str, ...]:
     """What to tell the user if Ray's head would not know the other hosts after a restart."""
     with contextlib.suppress(RayconsError, TimeoutError):
         if await asyncio.wait_for(call_in_thread(_head_needs_persistence), INSPECT_S):
-            return (NO_PERSISTENCE_WARNING if gcs.supports_rocksdb() else OLD_RAY_WARNING,)
+            return (NO_PERSISTENCE_WARNING,)
     return ()
 
 

@@ -6,7 +6,6 @@ The public `ray.util.state` answers some of them, but only if Ray runs with its 
 from raycons.runtime.ray_internals.guards import optional, required
 
 FLAG_TIMEOUT_S = 2.0
-FIRST_ROCKSDB_RAY = "2.57"  # with RAY_gcs_storage=rocksdb, the head of an older one does not start
 
 _FLAGS = b"raycons-flags"  # a namespace of the key-value store
 
@@ -65,18 +64,6 @@ def is_in_memory() -> bool:
     from ray._private.worker import global_worker
 
     return get_extra_usage_tags_to_report(global_worker.gcs_client).get("gcs_storage") == "memory"
-
-
-@optional(False)
-def supports_rocksdb() -> bool:
-    """Whether this version of Ray can keep the tables of the GCS on disk."""
-    import ray
-
-    return _release(ray.__version__) >= _release(FIRST_ROCKSDB_RAY)
-
-
-def _release(version: str) -> list[int]:
-    return [int(number) for number in version.split(".")[:2]]
 
 
 @optional("")

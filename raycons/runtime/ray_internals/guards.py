@@ -14,7 +14,7 @@ from raycons.version import __version__
 log = logging.getLogger(__name__)
 
 
-OLDEST_RAY, NEWEST_RAY = "2.55", "2.61"  # that the tests run with
+OLDEST_RAY, NEWEST_RAY = "2.57", "2.61"  # that the tests run with
 
 _CHANGED = (ImportError, AttributeError, TypeError, NotImplementedError)  # the last: Ray Client
 

@@ -15,9 +15,8 @@ from raycons.runtime.cluster.settings import ClusterSettings
 from raycons.runtime.cluster.supervision import supervising
 from raycons.runtime.cluster.supervision.repair import DowntimeTracker, Rebalancer
 from raycons.runtime.cluster.supervision.stray_stores import StrayStores
-from raycons.runtime.ray_internals.gcs import supports_rocksdb
 
-WARNING = host_count.NO_PERSISTENCE_WARNING if supports_rocksdb() else host_count.OLD_RAY_WARNING
+WARNING = host_count.NO_PERSISTENCE_WARNING
 
 
 @pytest.mark.parametrize(
@@ -39,24 +38,6 @@ def test_a_head_that_forgets_is_named_while_there_is_time(
     monkeypatch.setattr(usage_lib, "get_extra_usage_tags_to_report", tags)
     monkeypatch.setattr(host_count, "ray_nodes", lambda: [{"Alive": each} for each in alive])
     assert asyncio.run(host_count.head_warnings()) == (WARNING,) * warned
-
-
-@pytest.mark.parametrize(
-    ("version", "has_it"),
-    [
-        ("2.56.1", False),
-        ("2.57.0", True),
-        ("2.100.0", True),
-        ("3.0.0.dev0", True),
-    ],
-)
-def test_persistence_is_recommended_only_to_a_ray_that_has_it(
-    version: str, has_it: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(host_count, "_head_lacks_persistence", lambda: True)
-    monkeypatch.setattr(ray, "__version__", version)
-    [warning] = asyncio.run(host_count.head_warnings())
-    assert ("RAY_gcs_storage" in warning, "Upgrade to Ray 2.57" in warning) == (has_it, not has_it)
 
 
 @pytest.mark.parametrize(

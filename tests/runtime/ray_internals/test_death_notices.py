@@ -62,5 +62,4 @@ def test_only_the_deaths_of_raycons_processes_are_hidden(
     )
     assert printed == {"task", "actor"}
     assert logged == pids.keys() - printed
-    if "There are infinite retries" in done.stdout + done.stderr:  # Ray 2.55 does not say so
-        assert "Mortal.run failed" in done.stdout and "Host.call failed" not in done.stdout
+    assert "Mortal.run failed" in done.stdout and "Host.call failed" not in done.stdout
