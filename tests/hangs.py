@@ -52,9 +52,12 @@ def pytest_enter_pdb() -> None:
     _allow(math.inf)
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_sessionfinish() -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_sessionfinish(session: pytest.Session) -> Generator[None]:
     _allow(GRACE_S)
+    yield
+    if hasattr(session.config, "workerinput"):  # it waits for the others; xdist then kills it
+        _allow(math.inf)
 
 
 def _allow(seconds: float) -> None:
