@@ -19,7 +19,6 @@ ALLOWED = {
     *("_asdict", "_field_defaults", "_replace"),  # named tuples
     *("_current_frames", "_getframe"),  # sys
     *("_get_tx_start_command", "_tpc"),  # psycopg
-    "_cond",  # threading
     "_favoured",  # the simulator sets it on replicas
     "_ident",  # psutil
     "_isLeader",  # PySyncObj

@@ -14,7 +14,7 @@ import concurrent.futures
 import threading
 from collections.abc import Callable, Iterator
 from itertools import repeat, starmap
-from typing import Any, cast
+from typing import Any
 
 
 class _SafeWith:
@@ -35,14 +35,14 @@ class _SafeWith:
 
 
 class Lock(_SafeWith):
-    """A `threading.Lock`, or else `lock`, for use in a `with` statement."""
+    """A `threading.Lock`, or a wrapper of `lock`. Only `with` takes it safely."""
 
-    __slots__ = ("locked",)
+    __slots__ = ("acquire", "locked", "release")
 
     def __init__(self, lock: Any = None) -> None:
         lock = lock or threading.Lock()
         self._guard(lock)
-        self.locked: Callable[[], bool] = lock.locked
+        self.acquire, self.locked, self.release = lock.acquire, lock.locked, lock.release
 
 
 def RLock() -> Lock:  # noqa: N802 - as in `threading`
@@ -54,17 +54,18 @@ class Condition(_SafeWith, threading.Condition):
     """A `threading.Condition` with its own lock."""
 
     def __init__(self) -> None:
-        lock = threading.RLock()
-        super().__init__(lock)
+        super().__init__(lock := threading.RLock())
         self._guard(lock)
 
 
+class _Event(threading.Event):
+    def __init__(self) -> None:
+        self._cond, self._flag = Condition(), False
+
+
 def Event() -> threading.Event:  # noqa: N802 - as in `threading`
-    """A `threading.Event`. It is no subclass, because gevent replaces that class."""
-    event = threading.Event()
-    if hasattr(event, "_cond"):
-        cast(Any, event)._cond = Condition()
-    return event
+    """A `threading.Event`; that of gevent, if it has replaced the class."""
+    return _Event() if threading.Event.__module__ == "threading" else threading.Event()
 
 
 class Future[T](concurrent.futures.Future[T]):

@@ -196,6 +196,7 @@ def test_the_lost_claim_of_a_thread_ends_with_the_thread(cluster: Cluster) -> No
     thread.join(SOON_S)
     owner = weakref.ref(lock._async_handle()._claims.held[0].owner)
     lose(cluster)
+    del thread  # it keeps its context
     gc.collect()
     assert owner() is None
 

@@ -5,6 +5,7 @@ The arguments of `start` are in `test_start_numbers`, and each `timeout` is in `
 
 import inspect
 import re
+from annotationlib import Format, get_annotations
 from collections.abc import Callable
 from decimal import Decimal
 from fractions import Fraction
@@ -133,8 +134,8 @@ def test_no_method_with_a_number_is_missing() -> None:
         f"{kind.__name__.removeprefix('Async')}.{name}"
         for kind in (*HANDLES, AsyncReservation, Steps)
         for name, method in inspect.getmembers(kind, inspect.isfunction)
-        for each in inspect.signature(method).parameters.values()
-        if name[0] != "_" and each.name != "timeout"
-        if re.search(r"\b(int|float)\b", str(each.annotation))
+        for parameter, written in get_annotations(method, format=Format.STRING).items()
+        if name[0] != "_" and parameter not in ("timeout", "return")
+        if re.search(r"\b(int|float)\b", written)
     }
     assert with_numbers == {*CALLS, *ELSEWHERE}

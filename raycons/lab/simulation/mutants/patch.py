@@ -9,7 +9,7 @@ is an error: a mutant that changes nothing would look like one that the simulato
 import ast
 import inspect
 import textwrap
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from types import CodeType, FunctionType, TracebackType
 from typing import Any
@@ -67,9 +67,12 @@ def _compile(function: FunctionType, text: str) -> CodeType:
     tree = ast.parse(f"def around({', '.join(names)}):\n{textwrap.indent(text, '    ')}")
     ast.increment_lineno(tree, function.__code__.co_firstlineno - 2)
     module = compile(tree, function.__code__.co_filename, "exec", dont_inherit=True)
-    around = next(constant for constant in module.co_consts if isinstance(constant, CodeType))
-    return next(
-        constant
-        for constant in around.co_consts
-        if isinstance(constant, CodeType) and constant.co_name == function.__name__
-    )
+    return next(code for code in _inner_code(module) if code.co_name == function.__name__)
+
+
+def _inner_code(code: CodeType) -> Iterator[CodeType]:
+    """A function with type parameters lies in a scope of its own."""
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield constant
+            yield from _inner_code(constant)
