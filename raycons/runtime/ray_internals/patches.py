@@ -12,6 +12,7 @@ from typing import Any
 
 from raycons.runtime.ray_internals.command import _wrap_api_server
 from raycons.runtime.ray_internals.guards import optional
+from raycons.util import thread_locks
 
 
 @optional()
@@ -58,6 +59,16 @@ def leave_process_group(undo: ExitStack, groups: list[int]) -> None:
 def skip_cloud_detection(undo: ExitStack) -> None:
     """Keep a head node that this process starts from querying the clouds' metadata services."""
     undo.callback(_wrap_api_server())
+
+
+@optional()
+def guard_locks() -> None:
+    """Keep Ctrl-C from leaving the locks held that Ray takes for each call and each result."""
+    from ray._private.worker import global_worker
+
+    for owner in (global_worker, global_worker.function_actor_manager):
+        if not isinstance(owner.lock, thread_locks.Lock):
+            owner.lock = thread_locks.Lock(owner.lock)  # the same lock, which a thread may hold now
 
 
 @optional()

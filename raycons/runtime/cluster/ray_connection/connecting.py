@@ -137,11 +137,12 @@ def join_or_start_ray(name: str = "", path: str | None = None) -> None:
             start_local_ray()
             _started, _uses = ray_connection_id(), 0
         _uses += 1
-        _prepare_exit()
+        _prepare_process()
 
 
-def _prepare_exit() -> None:
-    """Let this program end, with its traceback and its exit code, also while the head is down."""
+def _prepare_process() -> None:
+    """Let this program survive Ctrl-C inside Ray, and exit as usual while the head is down."""
+    patches.guard_locks()
     keep_excepthook_from_waiting()
     before_ray_ends(_exit_if_head_down)
 
@@ -267,7 +268,7 @@ def join_ray(name: str, path: str | None = None, uuid: str = "") -> None:
                 f"cluster {name!r} cannot be found: Ray is not running here; set RAY_ADDRESS, or "
                 "call ray.init(address=...), or raycons.start(...)"
             )
-        _prepare_exit()
+        _prepare_process()
 
 
 def _join(name: str, path: str | None, uuid: str = "") -> bool:
@@ -290,7 +291,7 @@ def _join(name: str, path: str | None, uuid: str = "") -> bool:
         _join_at(address)
         return True
     handle_sigterm_by_default()
-    _prepare_exit()
+    _prepare_process()
     _joining = _start_daemon_thread(lambda: _join_at(address))
     _await_join()
     return True
