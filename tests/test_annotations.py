@@ -5,6 +5,7 @@ import multiprocessing
 import pkgutil
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
@@ -20,6 +21,7 @@ from raycons.lab.nodes.host import check_class
 from raycons.lab.nodes.mistakes import check_handler
 from raycons.lab.variants.rules import check_variant
 from raycons.runtime.objects.checks import instantiate
+from raycons.runtime.serialization import pickles
 from raycons.runtime.serialization.defaults import default_parameters
 
 if TYPE_CHECKING:
@@ -145,3 +147,17 @@ def test_another_process_loads_such_code_of_a_script_with_its_annotations(tmp_pa
         (tmp_path / "main.py").write_text(text)
         printed = subprocess.check_output([sys.executable, "main.py"], cwd=tmp_path, text=True)
     assert printed.split(") ") == ["(8, {'text': <class 'str'>}", "(8, {'text': <class 'str'>})\n"]
+
+
+def test_a_value_does_not_depend_on_what_its_annotations_name() -> None:
+    lock = threading.Lock()
+
+    class Database:
+        def query(self) -> bool:
+            return lock.locked()
+
+    class Result:
+        source: Database | None = None
+
+    assert pickles.loads(pickles.dumps(Result())).source is None
+    assert "__annotations_cache__" not in vars(Result)  # which Ray's pickler would send

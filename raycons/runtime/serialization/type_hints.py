@@ -41,7 +41,8 @@ def reduce_annotated(reduce: Callable[[Any], Any], part: Any) -> Any:
         if kind is not FunctionType:
             raise
         return reduce(with_annotations(part))
-    if is_definition(reduced) and isinstance(part, type):
+    # Other classes work without them, and one could name something that cannot be sent or loaded.
+    if is_definition(reduced) and typing.is_typeddict(part):
         add_annotations(part, reduced[2][0])
     return reduced
 
