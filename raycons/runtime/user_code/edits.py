@@ -6,17 +6,16 @@ as edited only if the text of the program has changed as well.
 """
 
 import sys
-from collections.abc import Iterable
 from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
-from types import FunctionType, ModuleType
+from types import ModuleType
 from typing import Any, NamedTuple
 
 from raycons.runtime.ray_internals.process import is_worker
 from raycons.runtime.serialization.classes import needs_definition
 from raycons.runtime.serialization.origins import file_of
-from raycons.runtime.user_code.fingerprint import DIGEST_BYTES, Hasher, fingerprint
+from raycons.runtime.user_code.fingerprint import DIGEST_BYTES, fingerprint
 from raycons.runtime.user_code.program import is_user_module
 
 
@@ -40,16 +39,7 @@ def code_version(kind: type, *settings: Any) -> CodeVersion:
         return CodeVersion("", "")  # Ray has sent a copy, which differs in details
     file = getattr(sys.modules.get(kind.__module__), "__file__", None)
     has_text = bool(file) and file_of(kind) == file
-    return CodeVersion(
-        fingerprint((kind, settings), _ClassHasher), _text_digest() if has_text else ""
-    )
-
-
-class _ClassHasher(Hasher):
-    def _function(self, function: FunctionType) -> Iterable[Any]:
-        # This one holds the namespace of its class, with Python's own caches.
-        is_lazy = function.__name__ == "__annotate__"
-        return () if is_lazy else super()._function(function)
+    return CodeVersion(fingerprint((kind, settings)), _text_digest() if has_text else "")
 
 
 def _text_digest() -> str:

@@ -289,6 +289,8 @@ class Hasher:
         }
 
     def _function(self, function: FunctionType) -> Iterable[Any]:
+        if function.__name__ == "__annotate__":  # it refers to its class's line and caches
+            return ()
         code, module = function.__code__, function.__globals__.get("__name__", MAIN)
         is_nested = "<" in code.co_qualname  # no module has it: it is pickled with its variables
         is_own = module not in sys.modules or module == MAIN or is_user_module(sys.modules[module])
@@ -448,8 +450,6 @@ def _variable(module: str, name: str, attributes: frozenset[str]) -> _GlobalVari
 def _is_defined_by_user(name: str, member: Any) -> bool:
     """Whether an attribute of a class is no bookkeeping of Python or of a library."""
     if name == "__hash__":  # attrs writes the hash of a text into it, which differs in each process
-        return False
-    if name == "__annotate_func__":  # it refers to all that Python and libraries add to the class
         return False
     if inspect.isdatadescriptor(member) and not isinstance(member, property):
         return False
