@@ -263,8 +263,8 @@ def check(cluster: Any) -> None:
     assert ray.get(handle.find.remote(4)) == "4 is OPEN"
 
     job = cluster.job("squares")
-    wait_until(lambda: "Python 3.11" in job.progress().trouble)
     assert "call map again" in error_of(TimeoutError, lambda: job.watch(timeout=0.1))
+    assert "Python 3.11" in job.progress().trouble
     assert [*squares(cluster)] == [Order(number * number) for number in range(UNITS)]
     calls = Path(os.environ["RAYCONS_HOME"], "calls").read_text().split()
     assert sorted(map(int, calls)) == [*range(DONE, UNITS)]

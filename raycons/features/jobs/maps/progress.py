@@ -5,7 +5,9 @@ import inspect
 from collections import deque
 from typing import Any, NamedTuple, Self
 
+from raycons.errors import PythonMismatch
 from raycons.features.jobs.maps.core.bitmaps import PAGE
+from raycons.features.jobs.maps.provenance import check_stored_python
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.row_records import RowTotals
 from raycons.features.jobs.maps.storage.selection import UnitSelection
@@ -122,6 +124,15 @@ async def progress_of(
     return while_reading(progress)
 
 
+async def _needs_rerun(records: BatchRecords) -> str:
+    """Why the workers will refuse the function; they report that only after they have started."""
+    try:
+        await check_stored_python(records)
+    except PythonMismatch as error:
+        return f"{error}: call map again"
+    return ""
+
+
 async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progress:
     results, throughput = await asyncio.gather(
         count_results(records, selection), records.throughput()
@@ -138,7 +149,9 @@ async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progr
         return counts._replace(left_s=0.0)
     if spec.is_cancelled:
         return counts._replace(cancelled=True)
-    blocked_reason = spec.paused or throughput.blocked_reason or throughput.stall
+    blocked_reason = (
+        spec.paused or await _needs_rerun(records) or throughput.blocked_reason or throughput.stall
+    )
     if not (spec.is_detached or spec.paused or await records.has_waiter()):
         blocked_reason = NO_WAITER
     elif not spec.paused:

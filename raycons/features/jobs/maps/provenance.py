@@ -38,7 +38,7 @@ from raycons.features.jobs.maps.storage.result_records import PageState
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.jobs.maps.storage.spec import BatchSpec, InputsReplaced
 from raycons.features.kv.transactions import Condition, Step
-from raycons.runtime.serialization.bytecode import PYTHON
+from raycons.runtime.serialization.bytecode import PYTHON, check_python
 
 IfChanged = Literal["keep", "redo", "raise"]
 
@@ -144,6 +144,14 @@ async def has_other_python(records: BatchRecords) -> bool:
     """Whether another version of Python may have stored some of a batch's inputs."""
     _, data = await records.code_record()
     return data is None or msgspec.msgpack.decode(data, type=_VersionRecord).pythons != {PYTHON}
+
+
+async def check_stored_python(records: BatchRecords) -> None:
+    """Raise PythonMismatch if only other versions of Python have stored a batch's function."""
+    _, data = await records.code_record()
+    pythons = {""} if data is None else msgspec.msgpack.decode(data, type=_VersionRecord).pythons
+    if not pythons & {"", PYTHON}:
+        check_python(max(pythons))
 
 
 class Provenance:
