@@ -12,7 +12,7 @@ from raycons.runtime.client.background import background
 from raycons.features.api import passing, shared_clients
 from tests.features.api.test_dropped_handles import fakes, handle_on
 
-passing.join_ray = lambda name: None
+passing.join_ray = lambda name, uuid: None
 shared_clients.local_host = lambda: "here"
 own = handle_on(fakes.Cluster())
 own._client.run(lambda client: client.inspect())

@@ -106,7 +106,9 @@ def kill_unreaped(process: subprocess.Popen[bytes]) -> None:
         time.sleep(0.001)
 
 
-@pytest.mark.parametrize("python", ["", "import os; del os.pidfd_open"], ids=["usual", "conda"])
+@pytest.mark.parametrize(
+    "python", ["", "import os; vars(os).pop('pidfd_open', None)"], ids=["usual", "conda"]
+)
 def test_a_member_ends_with_its_raylet(
     start: Start, raylet: subprocess.Popen[bytes], python: str
 ) -> None:
@@ -132,8 +134,8 @@ def test_an_orphan_makes_way(
     store: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.delattr(os, "pidfd_open")  # as in Conda's Python
-    monkeypatch.delattr(signal, "pidfd_send_signal")
+    monkeypatch.delattr(os, "pidfd_open", raising=False)  # as in Conda's Python
+    monkeypatch.delattr(signal, "pidfd_send_signal", raising=False)
     orphan = start(HOLD, str(store.parent.parent), raylet=raylet.pid)
     kill_unreaped(raylet)
     held = lock_holder_of(store)

@@ -93,6 +93,7 @@ def option(sock, *which, linux=socket.socket.getsockopt):
 
 for module, names in ABSENT.items():
     change(module, dict.fromkeys(names))
+os.process_cpu_count = os.cpu_count  # as where `sched_getaffinity` is missing
 change(sys, {"platform": "darwin"})
 fcntl.fcntl = control
 socket.socket.getsockopt = option
