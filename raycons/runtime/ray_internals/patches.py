@@ -66,7 +66,8 @@ def guard_locks() -> None:
     """Keep Ctrl-C from leaving the locks held that Ray takes for each call and each result."""
     from ray._private.worker import global_worker
 
-    for owner in (global_worker, global_worker.function_actor_manager):
+    owners: tuple[Any, ...] = global_worker, global_worker.function_actor_manager
+    for owner in owners:
         if not isinstance(owner.lock, thread_locks.Lock):
             owner.lock = thread_locks.Lock(owner.lock)  # the same lock, which a thread may hold now
 
