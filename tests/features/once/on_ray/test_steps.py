@@ -137,8 +137,7 @@ def test_tasks_and_later_runs_read_classes_of_the_main_program(
         return Model(0.5)
 
     def run() -> None:
-        here = dataclasses.make_dataclass("Model", ["loss"])
-        here.__module__ = "__main__"
+        here = dataclasses.make_dataclass("Model", ["loss"], module="__main__")
         monkeypatch.setitem(globals(), "Model", here)
         monkeypatch.setattr(sys.modules["__main__"], "Model", here, raising=False)
         once = cluster.once.options(num_cpus=0)
