@@ -12,7 +12,6 @@ from typing import Any
 
 from raycons.runtime.ray_internals.command import _wrap_api_server
 from raycons.runtime.ray_internals.guards import optional
-from raycons.util import thread_locks
 
 
 @optional()
@@ -65,6 +64,8 @@ def skip_cloud_detection(undo: ExitStack) -> None:
 def guard_locks() -> None:
     """Keep Ctrl-C from leaving the locks held that Ray takes for each call and each result."""
     from ray._private.worker import global_worker
+
+    from raycons.util import thread_locks
 
     owners: tuple[Any, ...] = global_worker, global_worker.function_actor_manager
     for owner in owners:
