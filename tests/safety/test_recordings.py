@@ -188,6 +188,7 @@ UNRECORDED = {
     "deploy/test_resuming.py": "a program on another host, which checks its own data",
     "runtime/ray_internals": "programs that check how raycons uses Ray",
     "compatibility/test_large_registers.py": "one client, which checks each of its large values",
+    "compatibility/frozen.py": "one client, which checks each value that an earlier release stored",
     "features/api/test_autostart.py::test_programs_are_tried_until_they_start_or_are_deleted": (
         "its cluster is a stand-in in the same process"
     ),
