@@ -20,7 +20,7 @@ from raycons.lab.checking.nodes.specification import Predicate
 from raycons.lab.nodes.host import check_class
 from raycons.lab.nodes.mistakes import check_handler
 from raycons.lab.variants.rules import check_variant
-from raycons.runtime.objects.checks import instantiate
+from raycons.runtime.objects.code.checks import instantiate
 from raycons.runtime.serialization import pickles
 from raycons.runtime.serialization.defaults import default_parameters
 

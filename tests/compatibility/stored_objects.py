@@ -11,7 +11,6 @@ from typing import Any
 
 import msgspec
 
-from raycons.runtime.objects.definition import installation
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
 from raycons.runtime.state_machines.contract import Command
@@ -24,6 +23,8 @@ from tests.runtime.state_machines.dict_state import DictState
 
 def store(title: str, form: str, folder: Path) -> tuple[str, list[Command], DictState]:
     """The digest of the class, the log, and the state."""
+    from raycons.runtime.objects.definition import installation  # where the release has it
+
     log: list[Command] = []
     machine = ObjectMachine(state := DictState())
 

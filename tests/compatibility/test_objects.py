@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.runtime.objects.definition import installation
+from raycons.runtime.objects.code.definition import installation
 from tests import releases
 from tests.runtime.objects import programs
 from tests.runtime.objects.group import RemoteGroup

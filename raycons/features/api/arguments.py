@@ -32,7 +32,7 @@ from raycons.runtime.store.host import absolute_root
 from raycons.util.numeric import whole_number
 
 if TYPE_CHECKING:
-    from raycons.runtime.objects.definition import Definition
+    from raycons.runtime.objects.code.definition import Definition
 
 # Actor calls take some milliseconds, ten times as long as sockets, so all timeouts are longer.
 _ACTOR_TIMING = RaftSettings(
@@ -125,7 +125,7 @@ def parse_state_machine(state_machine: object, version: object) -> Definition | 
         if version is not None:
             raise BadArgument("version is that of a class: pass it together with state_machine=")
         return None
-    from raycons.runtime.objects.definition import Definition
+    from raycons.runtime.objects.code.definition import Definition
 
     return Definition(state_machine, 0 if version is None else version, secrets.randbits(63))
 

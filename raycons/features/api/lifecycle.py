@@ -38,7 +38,7 @@ from raycons.runtime.member.ray_support.lookup import actor_named, call_in_threa
 from raycons.runtime.member.ray_support.naming import supervisor_name
 
 if TYPE_CHECKING:
-    from raycons.runtime.objects.definition import Definition
+    from raycons.runtime.objects.code.definition import Definition
 
 LOOK_S = 0.3  # between two questions to the supervisor, for a terminal
 

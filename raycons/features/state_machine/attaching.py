@@ -29,7 +29,7 @@ from raycons.runtime.cluster.joining import Connection
 from raycons.runtime.cluster.member_actors import find_member_actors
 from raycons.runtime.cluster.objects import check_code_can_run
 from raycons.runtime.member.protocol import ReadLevel
-from raycons.runtime.objects.bundles import needs_format_9
+from raycons.runtime.objects.code.bundles import needs_format_9
 from raycons.runtime.objects.conditions import WHEN_MARK
 from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
 from raycons.runtime.state_machines.kv.objects import (
@@ -47,7 +47,7 @@ from raycons.runtime.state_machines.kv.objects import (
 )
 
 if TYPE_CHECKING:
-    from raycons.runtime.objects.definition import Definition
+    from raycons.runtime.objects.code.definition import Definition
 
 POLL_S = 0.1
 LOOK_S = 1.0  # without an answer, before asking the members why

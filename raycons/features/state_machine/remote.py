@@ -20,8 +20,8 @@ from raycons.errors import (
     ResultGone,
     Unavailable,
 )
-from raycons.runtime.objects.bundles import MemberClasses
 from raycons.runtime.objects.classes import MissingClass
+from raycons.runtime.objects.code.bundles import MemberClasses
 from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
 from raycons.runtime.state_machines.kv.objects import (
     BY_NAME,

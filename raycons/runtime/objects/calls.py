@@ -12,12 +12,12 @@ from random import Random
 from typing import TYPE_CHECKING, Any, cast
 
 from raycons.errors import BadArgument, Unsupported
-from raycons.runtime.objects.recursion import raise_limit, restore_limit
+from raycons.runtime.objects.running.recursion import raise_limit, restore_limit
 from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
 from raycons.util.numeric import real_number
 
 if TYPE_CHECKING:
-    from raycons.runtime.objects.timers import Timers
+    from raycons.runtime.objects.running.timers import Timers
 
 
 QUERY_MARK = "__raycons_query__"

@@ -5,7 +5,7 @@ from typing import Any, Self
 import cloudpickle  # type: ignore[import-untyped]
 
 from raycons.runtime.objects.calls import CallContext, delay_us
-from raycons.runtime.objects.timers import MAX_TIMERS, Timers
+from raycons.runtime.objects.running.timers import MAX_TIMERS, Timers
 from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
 
 MAX_RUNS = 2 * MAX_TIMERS  # of timers, while the time stands still

@@ -23,9 +23,9 @@ import msgspec
 from raycons.config import MIB
 from raycons.runtime.objects import names
 from raycons.runtime.objects.classes import ClassTable, key_of
+from raycons.runtime.objects.code.member_code import ClassAttribute, MemberCode
 from raycons.runtime.objects.digests import ATOMS, content_digest, fields_of
-from raycons.runtime.objects.member_code import ClassAttribute, MemberCode
-from raycons.runtime.objects.timers import Stored
+from raycons.runtime.objects.running.timers import Stored
 from raycons.runtime.serialization import iterators
 from raycons.runtime.serialization.round_trip import innermost_failing
 from raycons.runtime.state_machines.kv.objects import ClassInfo

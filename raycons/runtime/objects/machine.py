@@ -26,21 +26,26 @@ from msgspec.structs import replace
 
 from raycons.errors import Refused
 from raycons.runtime.objects.calls import CallContext
-from raycons.runtime.objects.checkpoints import Checkpoints
-from raycons.runtime.objects.dormancy import Dormant, cannot_replay, mismatch_of
-from raycons.runtime.objects.examination import describe_copy, examine
-from raycons.runtime.objects.host import FINISHED, RUNNING, Host
 from raycons.runtime.objects.images import Image
-from raycons.runtime.objects.instance import HOST_FAULTS, NONE, Instance, raised
-from raycons.runtime.objects.isolated_queries import ANSWER_BYTES, IsolatedQueries, Outcomes, Risky
-from raycons.runtime.objects.large_results import LargeResults
-from raycons.runtime.objects.skips import Skips
-from raycons.runtime.objects.snapshots import INTERVAL_S, Snapshot
-from raycons.runtime.objects.threads import is_bound_to_thread
-from raycons.runtime.objects.timer_schedule import SOON_US, TimerSchedule, old_time_warning
-from raycons.runtime.objects.timers import Timers
-from raycons.runtime.objects.upgrades import upgrade
-from raycons.runtime.objects.waiters import TOO_MANY, Waiters
+from raycons.runtime.objects.process.host import FINISHED, RUNNING, Host
+from raycons.runtime.objects.process.isolated_queries import (
+    ANSWER_BYTES,
+    IsolatedQueries,
+    Outcomes,
+    Risky,
+)
+from raycons.runtime.objects.process.skips import Skips
+from raycons.runtime.objects.running.instance import HOST_FAULTS, NONE, Instance, raised
+from raycons.runtime.objects.running.large_results import LargeResults
+from raycons.runtime.objects.running.timer_schedule import SOON_US, TimerSchedule, old_time_warning
+from raycons.runtime.objects.running.timers import Timers
+from raycons.runtime.objects.running.waiters import TOO_MANY, Waiters
+from raycons.runtime.objects.saving.checkpoints import Checkpoints
+from raycons.runtime.objects.saving.snapshots import INTERVAL_S, Snapshot
+from raycons.runtime.objects.saving.threads import is_bound_to_thread
+from raycons.runtime.objects.versions.dormancy import Dormant, cannot_replay, mismatch_of
+from raycons.runtime.objects.versions.examination import describe_copy, examine
+from raycons.runtime.objects.versions.upgrades import upgrade
 from raycons.runtime.state_machines.contract import (
     Command,
     Notify,

@@ -9,8 +9,8 @@ from types import FrameType
 from typing import Any
 
 from raycons.errors import BadArgument, BadValueType, ResultGone
-from raycons.runtime.objects.bundles import MemberClasses, dumps_for_members
 from raycons.runtime.objects.classes import GLOBAL, ClassTable, MissingClass
+from raycons.runtime.objects.code.bundles import MemberClasses, dumps_for_members
 from raycons.runtime.ray_internals.objects import received_classes
 from raycons.runtime.serialization.classes import find_class
 from raycons.runtime.serialization.origins import module_of

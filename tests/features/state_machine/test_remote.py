@@ -8,7 +8,7 @@ import pytest
 
 from raycons.errors import BadArgument
 from raycons.features.state_machine.remote import RemoteClass, Steps
-from raycons.runtime.objects import examination
+from raycons.runtime.objects.versions import examination
 from raycons.runtime.state_machines.contract import OBJECT_VERSION
 from raycons.runtime.state_machines.kv.objects import Call, Query
 from tests.runtime.objects.group import Group

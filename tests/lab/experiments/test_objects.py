@@ -18,8 +18,8 @@ from raycons.lab.experiments.objects.order import Finding, log_order
 from raycons.lab.experiments.objects.reports import AppliedCall, ObjectReports
 from raycons.lab.simulation.mutants import find
 from raycons.lab.simulation.mutants.patch import Patch
-from raycons.runtime.objects.instance import Instance
-from raycons.runtime.objects.waiters import Waiters
+from raycons.runtime.objects.running.instance import Instance
+from raycons.runtime.objects.running.waiters import Waiters
 from raycons.runtime.state_machines.kv.objects import Call
 from tests.runtime.objects.scheduler import Scheduler
 

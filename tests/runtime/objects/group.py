@@ -4,11 +4,11 @@ from typing import Any
 
 import msgspec
 
-from raycons.runtime.objects.bundles import MemberClasses
-from raycons.runtime.objects.definition import Definition
-from raycons.runtime.objects.host import Host
+from raycons.runtime.objects.code.bundles import MemberClasses
+from raycons.runtime.objects.code.definition import Definition
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
+from raycons.runtime.objects.process.host import Host
 from raycons.runtime.state_machines.contract import OBJECT_VERSION, Command
 from raycons.runtime.state_machines.journal import JournalingMachine
 from raycons.runtime.state_machines.kv.formats import AnyResults

@@ -21,10 +21,11 @@ import psutil
 import pytest
 
 import raycons
-from raycons.runtime.objects import garbage, isolated_queries, snapshots
-from raycons.runtime.objects.deaths import IN_SNAPSHOT
 from raycons.runtime.objects.outcomes import CallerClasses, result_of
-from raycons.runtime.objects.process_host import ProcessHost
+from raycons.runtime.objects.process import garbage, isolated_queries
+from raycons.runtime.objects.process.deaths import IN_SNAPSHOT
+from raycons.runtime.objects.process.process_host import ProcessHost
+from raycons.runtime.objects.saving import snapshots
 from raycons.runtime.state_machines.kv.commands import Range, RangeDone
 from raycons.runtime.state_machines.kv.objects import Query
 from raycons.runtime.system import forks, processes
@@ -316,7 +317,7 @@ def test_large_results_of_retries_fill_one_answer_at_a_time() -> None:
 
 MEMBER = """
 import ctypes, pathlib, sys
-from raycons.runtime.objects import process_host
+from raycons.runtime.objects.process import process_host
 process_host.CALL_LIMIT_S = 2
 host = process_host.ProcessHost(pathlib.Path(sys.argv[1]))
 host.keep_watchdog()

@@ -17,11 +17,11 @@ import raycons
 from raycons.errors import BadArgument, ResultGone
 from raycons.runtime.client.background import background
 from raycons.runtime.objects import images
-from raycons.runtime.objects.definition import installation
-from raycons.runtime.objects.host import Host
+from raycons.runtime.objects.code.definition import installation
 from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
-from raycons.runtime.objects.process_host import ProcessHost
-from raycons.runtime.objects.snapshots import PAUSE_RATIO
+from raycons.runtime.objects.process.host import Host
+from raycons.runtime.objects.process.process_host import ProcessHost
+from raycons.runtime.objects.saving.snapshots import PAUSE_RATIO
 from raycons.runtime.state_machines.contract import Table
 from raycons.runtime.state_machines.journal import PIECE_BYTES, JournalingMachine
 from raycons.runtime.state_machines.kv import KeyValueMachine

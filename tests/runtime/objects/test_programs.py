@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from raycons.errors import BadArgument
-from raycons.runtime.objects.definition import installation
+from raycons.runtime.objects.code.definition import installation
 
 from .group import Group
 

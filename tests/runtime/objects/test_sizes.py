@@ -11,9 +11,9 @@ import pytest
 
 from raycons.config import KIB, MIB
 from raycons.errors import BadValueType, ResultGone
-from raycons.runtime.objects import large_results
-from raycons.runtime.objects.definition import installation
-from raycons.runtime.objects.host import Host
+from raycons.runtime.objects.code.definition import installation
+from raycons.runtime.objects.process.host import Host
+from raycons.runtime.objects.running import large_results
 from raycons.runtime.state_machines.contract import Table
 from raycons.runtime.state_machines.journal import PIECE_BYTES, RECORD_BYTES
 from raycons.runtime.state_machines.kv.objects import Fetched, FetchResult, Status

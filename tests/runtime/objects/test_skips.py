@@ -4,9 +4,9 @@ from pathlib import Path
 
 import msgspec
 
-from raycons.runtime.objects.deaths import FILE
-from raycons.runtime.objects.host import RUNNING, Host, StoppedCall
-from raycons.runtime.objects.process_host import ProcessHost
+from raycons.runtime.objects.process.deaths import FILE
+from raycons.runtime.objects.process.host import RUNNING, Host, StoppedCall
+from raycons.runtime.objects.process.process_host import ProcessHost
 from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
 from raycons.runtime.state_machines.kv.objects import Checkpoint, Skip, Status
 

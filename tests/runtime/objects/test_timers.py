@@ -11,8 +11,8 @@ import pytest
 
 import raycons
 from raycons.errors import BadArgument, Unsupported
-from raycons.runtime.objects import timers
-from raycons.runtime.objects.host import Host, StoppedCall
+from raycons.runtime.objects.process.host import Host, StoppedCall
+from raycons.runtime.objects.running import timers
 from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
 from raycons.runtime.state_machines.kv.formats import AnyOperations
 from raycons.runtime.state_machines.kv.objects import (

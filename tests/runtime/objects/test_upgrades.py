@@ -18,11 +18,12 @@ from sortedcontainers import SortedDict, SortedList
 
 import raycons
 from raycons.errors import BadArgument, PythonMismatch, ResultGone
-from raycons.runtime.objects import images, packages
-from raycons.runtime.objects.bundles import manifest_of
-from raycons.runtime.objects.definition import Definition
-from raycons.runtime.objects.host import Host
-from raycons.runtime.objects.packages import PackageMismatch
+from raycons.runtime.objects import images
+from raycons.runtime.objects.code import packages
+from raycons.runtime.objects.code.bundles import manifest_of
+from raycons.runtime.objects.code.definition import Definition
+from raycons.runtime.objects.code.packages import PackageMismatch
+from raycons.runtime.objects.process.host import Host
 from raycons.runtime.serialization import bytecode
 from raycons.runtime.state_machines.kv.objects import UNKNOWN_CLASS, Call, Status
 

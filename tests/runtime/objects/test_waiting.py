@@ -8,9 +8,9 @@ import pytest
 
 import raycons
 from raycons.errors import BadArgument, Unsupported
-from raycons.runtime.objects import waiters
-from raycons.runtime.objects.host import Host
 from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
+from raycons.runtime.objects.process.host import Host
+from raycons.runtime.objects.running import waiters
 from raycons.runtime.state_machines.kv.objects import AwaitCondition, Query, Status, is_waiting
 
 from .group import Group, call_of, decode, encode

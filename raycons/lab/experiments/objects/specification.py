@@ -19,10 +19,10 @@ from raycons.lab.experiments.objects.order import Describe, Finding, Step
 from raycons.lab.experiments.objects.reports import CopyState, digests_of
 from raycons.lab.experiments.objects.waiting import holds
 from raycons.runtime.objects.digests import digest_of
-from raycons.runtime.objects.host import Host
 from raycons.runtime.objects.images import SnapshotError
-from raycons.runtime.objects.instance import Instance
 from raycons.runtime.objects.outcomes import CallerClasses, result_of
+from raycons.runtime.objects.process.host import Host
+from raycons.runtime.objects.running.instance import Instance
 from raycons.runtime.state_machines.kv.objects import (
     Call,
     CallOutcome,

@@ -6,7 +6,7 @@ from typing import cast
 
 from raycons.lab.experiments.calls import MethodCall
 from raycons.lab.experiments.objects.order import Describe, Finding
-from raycons.runtime.objects.instance import Instance
+from raycons.runtime.objects.running.instance import Instance
 from raycons.runtime.state_machines.kv.objects import Call
 
 MIN_BLOCKED_S = 1.0

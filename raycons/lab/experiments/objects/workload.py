@@ -21,9 +21,9 @@ from raycons.lab.experiments.calls import Call, MethodCall
 from raycons.lab.experiments.objects.reports import numbered
 from raycons.lab.experiments.workload import Connection, Outcome, Scheduler, Workload
 from raycons.runtime.client.shell import QUESTION_S
-from raycons.runtime.objects.bundles import MemberClasses, manifest_of
+from raycons.runtime.objects.code.bundles import MemberClasses, manifest_of
+from raycons.runtime.objects.code.definition import installation
 from raycons.runtime.objects.conditions import interface_of
-from raycons.runtime.objects.definition import installation
 from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
 from raycons.runtime.state_machines.kv import objects
 from raycons.runtime.state_machines.kv.objects import CallOutcome, Status

@@ -8,13 +8,13 @@ from raycons.lab.simulation.mutants.registry import mutant
 from raycons.lab.simulation.processes.read_levels import ReadLevelShares
 from raycons.lab.simulation.scenario import Scenario
 from raycons.runtime.member.process.object_upkeep import ObjectUpkeep
-from raycons.runtime.objects import upgrades
-from raycons.runtime.objects.deaths import DeathRecord
-from raycons.runtime.objects.instance import Instance
 from raycons.runtime.objects.machine import ObjectMachine
-from raycons.runtime.objects.skips import Skips
-from raycons.runtime.objects.timers import Timers
-from raycons.runtime.objects.waiters import Waiters
+from raycons.runtime.objects.process.deaths import DeathRecord
+from raycons.runtime.objects.process.skips import Skips
+from raycons.runtime.objects.running.instance import Instance
+from raycons.runtime.objects.running.timers import Timers
+from raycons.runtime.objects.running.waiters import Waiters
+from raycons.runtime.objects.versions import upgrades
 from raycons.runtime.state_machines.journal import Journal, JournalingMachine
 
 

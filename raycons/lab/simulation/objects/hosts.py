@@ -6,8 +6,8 @@ from collections.abc import Callable
 from raycons.lab.simulation.objects.hazards import Died
 from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.world import Violation, World
-from raycons.runtime.objects.deaths import DeathRecord
-from raycons.runtime.objects.host import Host
+from raycons.runtime.objects.process.deaths import DeathRecord
+from raycons.runtime.objects.process.host import Host
 
 DELAYS_S = 0.0, 0.0, 0.0, 0.002, 0.002, 0.05, 0.05, 0.3, 0.3, 1.0
 

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from raycons.lab.simulation.objects import hazards, ledger
 from raycons.lab.simulation.world import Violation
 from raycons.runtime.objects.calls import CallContext
-from raycons.runtime.objects.definition import installation
+from raycons.runtime.objects.code.definition import installation
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
@@ -58,7 +58,7 @@ def install_of(version: int) -> Install:
 
 
 class PlainTimers:
-    """What `runtime.objects.timers` must do, in the simplest way."""
+    """What `runtime.objects.running.timers` must do, in the simplest way."""
 
     def __init__(self) -> None:
         self.due_us: dict[tuple[str, tuple[Any, ...]], int] = {}  # in the order of their setting

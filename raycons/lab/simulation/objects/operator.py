@@ -11,8 +11,8 @@ from raycons.lab.simulation.objects.hosts import SimulatedHost
 from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.world import World
 from raycons.runtime.member.process.object_upkeep import ObjectUpkeep
-from raycons.runtime.objects.host import FINISHED
 from raycons.runtime.objects.machine import ObjectMachine
+from raycons.runtime.objects.process.host import FINISHED
 
 LOOK_S = 0.1
 PATIENCE_S = 2.5  # for a moment at which it may drop the call

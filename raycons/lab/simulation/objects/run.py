@@ -25,9 +25,9 @@ from raycons.lab.simulation.scenario import Scenario, draw_seed
 from raycons.lab.simulation.world import World
 from raycons.runtime.member.process.object_upkeep import ObjectUpkeep, decisions
 from raycons.runtime.member.storage.state import WriteBehindState
-from raycons.runtime.objects import deaths
-from raycons.runtime.objects.host import Host
 from raycons.runtime.objects.machine import ObjectMachine
+from raycons.runtime.objects.process import deaths
+from raycons.runtime.objects.process.host import Host
 from raycons.runtime.state_machines import journal
 from raycons.runtime.state_machines.contract import (
     OBJECT_VERSION,

@@ -7,8 +7,8 @@ from random import Random
 import msgspec
 
 from raycons.runtime.member.engine import Engine
-from raycons.runtime.objects.host import Host
 from raycons.runtime.objects.machine import ObjectMachine
+from raycons.runtime.objects.process.host import Host
 from raycons.runtime.state_machines.kv.decoding import MALFORMED
 from raycons.runtime.state_machines.kv.formats import AnyOperations
 from raycons.runtime.state_machines.kv.objects import Checkpoint, ObjectOperation, Skip
@@ -57,7 +57,7 @@ class ObjectUpkeep:
             engine.propose(_command(Skip(id)), now)
 
     def _look_ahead(self, engine: Engine, now: float) -> None:
-        """See `objects.skips`."""
+        """See `objects.process.skips`."""
         host = self._host
         if not (engine.has_joined if host.is_joining else host.stops):
             return

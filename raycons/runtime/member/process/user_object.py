@@ -13,7 +13,7 @@ from raycons.runtime.member.engine import Engine
 from raycons.runtime.member.process.object_upkeep import ObjectUpkeep
 from raycons.runtime.member.shell import EngineRunner
 from raycons.runtime.objects.machine import ObjectMachine
-from raycons.runtime.objects.process_host import ProcessHost
+from raycons.runtime.objects.process.process_host import ProcessHost
 from raycons.runtime.state_machines.contract import Machine, State
 from raycons.runtime.state_machines.kv.settings import KeyValueSettings
 

@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from raycons.runtime.objects.comparison import Comparison, describe
-from raycons.runtime.objects.host import Host
-from raycons.runtime.objects.instance import Instance
-from raycons.runtime.objects.snapshots import SnapshotJob, SnapshotSchedule
+from raycons.runtime.objects.process.host import Host
+from raycons.runtime.objects.running.instance import Instance
+from raycons.runtime.objects.saving.comparison import Comparison, describe
+from raycons.runtime.objects.saving.snapshots import SnapshotJob, SnapshotSchedule
 from raycons.runtime.state_machines.journal import Journal
 from raycons.runtime.state_machines.kv.objects import Digests
 

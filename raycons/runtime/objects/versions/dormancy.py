@@ -7,9 +7,9 @@ call after it, which `stop` leaves behind.
 from typing import NamedTuple
 
 from raycons.errors import PythonMismatch
+from raycons.runtime.objects.code.member_code import check_members_can_load
+from raycons.runtime.objects.code.packages import PackageMismatch
 from raycons.runtime.objects.images import Image
-from raycons.runtime.objects.member_code import check_members_can_load
-from raycons.runtime.objects.packages import PackageMismatch
 from raycons.runtime.serialization.bytecode import python_of
 
 # The last release for each Python that this one does not run on.

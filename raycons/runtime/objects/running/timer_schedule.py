@@ -3,9 +3,9 @@
 import logging
 from itertools import dropwhile
 
-from raycons.runtime.objects.host import Host
-from raycons.runtime.objects.instance import Instance
-from raycons.runtime.objects.timers import Timers
+from raycons.runtime.objects.process.host import Host
+from raycons.runtime.objects.running.instance import Instance
+from raycons.runtime.objects.running.timers import Timers
 from raycons.runtime.state_machines.kv.objects import Status
 from raycons.util.formatting import brief
 

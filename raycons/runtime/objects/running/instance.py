@@ -9,21 +9,23 @@ import pickle
 import traceback
 from collections.abc import Callable, Container, Iterator, Sequence
 from functools import partial
+from types import FrameType
 from typing import Any
 from zlib import crc32
 
 from raycons.config import MIB
 from raycons.errors import PythonMismatch
+from raycons.runtime import objects
 from raycons.runtime.objects import images
 from raycons.runtime.objects.calls import CallContext
 from raycons.runtime.objects.classes import GLOBAL, MissingClass, may_define_classes
+from raycons.runtime.objects.code.member_code import MemberCode
 from raycons.runtime.objects.conditions import interface_of
 from raycons.runtime.objects.digests import ATOMS, digest_of
-from raycons.runtime.objects.host import FINISHED, RUNNING, Host
 from raycons.runtime.objects.images import Image, SnapshotError, failing, failing_part
-from raycons.runtime.objects.member_code import MemberCode
-from raycons.runtime.objects.recursion import is_stack_overflow
-from raycons.runtime.objects.timers import Timer, Timers
+from raycons.runtime.objects.process.host import FINISHED, RUNNING, Host
+from raycons.runtime.objects.running.recursion import is_stack_overflow
+from raycons.runtime.objects.running.timers import Timer, Timers
 from raycons.runtime.serialization.copies import NullFile
 from raycons.runtime.serialization.defaults import default_parameters
 from raycons.runtime.serialization.round_trip import innermost_failing
@@ -320,7 +322,7 @@ class Instance:
 def raised(error: BaseException, table: MemberCode | None, *, by_name: bool = False) -> Ending:
     """The ending of an operation that has raised this."""
     frames = error.__traceback__
-    while frames is not None and frames.tb_frame.f_globals.get("__package__") == __package__:
+    while frames is not None and _is_own(frames.tb_frame):
         frames = frames.tb_next
     text = "".join(traceback.format_exception(type(error), error, frames))[-MAX_TEXT:]
     dumps = pickle.dumps if table is None else partial(table.dumps, by_name=by_name)
@@ -330,6 +332,10 @@ def raised(error: BaseException, table: MemberCode | None, *, by_name: bool = Fa
         data = dumps((type(error), (text.splitlines()[-1],), {}, b""))
     text = text.encode(errors="backslashreplace").decode()
     return Status.RAISED, data if len(data) <= MAX_RESULT_BYTES else b"", text
+
+
+def _is_own(frame: FrameType) -> bool:
+    return str(frame.f_globals.get("__name__")).startswith(objects.__name__)
 
 
 def _dumps(result: Any, table: MemberCode, by_name: bool) -> bytes:

@@ -18,8 +18,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from raycons.config import MIB
-from raycons.runtime.objects.host import Host
-from raycons.runtime.objects.instance import Instance
+from raycons.runtime.objects.process.host import Host
+from raycons.runtime.objects.running.instance import Instance
 from raycons.runtime.state_machines.contract import Ticket
 from raycons.runtime.state_machines.kv.objects import AwaitCondition, Call, CallOutcome, is_waiting
 

@@ -16,13 +16,13 @@ from raycons.errors import BadArgument, PythonMismatch
 from raycons.runtime.objects import images
 from raycons.runtime.objects.calls import CallContext
 from raycons.runtime.objects.classes import key_of
+from raycons.runtime.objects.code.member_code import MemberCode
 from raycons.runtime.objects.digests import fields_of
-from raycons.runtime.objects.host import Host
 from raycons.runtime.objects.images import Image, ImagePickler, SnapshotError
-from raycons.runtime.objects.instance import HOST_FAULTS, MAX_TEXT, Ending, Instance, raised
-from raycons.runtime.objects.member_code import MemberCode
 from raycons.runtime.objects.names import name_of
-from raycons.runtime.objects.rebinding import Rebinding, succeed_as_released
+from raycons.runtime.objects.process.host import Host
+from raycons.runtime.objects.running.instance import HOST_FAULTS, MAX_TEXT, Ending, Instance, raised
+from raycons.runtime.objects.versions.rebinding import Rebinding, succeed_as_released
 from raycons.runtime.serialization.bytecode import check_pickle_version
 from raycons.runtime.serialization.copies import NullFile
 from raycons.runtime.serialization.defaults import default_parameters, missing_fields

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from raycons.config import MIB
-from raycons.runtime.objects.host import CALL_LIMIT_S, Host
+from raycons.runtime.objects.process.host import CALL_LIMIT_S, Host
 from raycons.runtime.state_machines.kv.objects import CallOutcome, Examine, Query, Status
 from raycons.runtime.system.forks import End, needs_parent
 

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from raycons.runtime.objects.digests import TIMERS, FieldDigests, digest_of, field_digests
-from raycons.runtime.objects.host import Host
 from raycons.runtime.objects.images import Dump, Image, SnapshotError, lost_fields
-from raycons.runtime.objects.instance import Instance
-from raycons.runtime.objects.threads import is_bound_to_process, is_bound_to_thread
+from raycons.runtime.objects.process.host import Host
+from raycons.runtime.objects.running.instance import Instance
+from raycons.runtime.objects.saving.threads import is_bound_to_process, is_bound_to_thread
 from raycons.runtime.state_machines.journal import in_pieces
 from raycons.runtime.state_machines.kv.objects import Divergence
 from raycons.runtime.system.forks import End, needs_parent

@@ -19,7 +19,7 @@ from typing import cast
 import msgspec
 from msgspec.structs import replace
 
-from raycons.runtime.objects.host import RUNNING, StoppedCall
+from raycons.runtime.objects.process.host import RUNNING, StoppedCall
 from raycons.runtime.system.watchdog import EXTRA_S, KILLED_AFTER_S
 
 log = logging.getLogger(__name__)

@@ -12,8 +12,8 @@ from typing import Any, NoReturn
 
 from raycons.errors import BadArgument
 from raycons.runtime.objects.classes import ClassTable
+from raycons.runtime.objects.code.member_code import MemberCode, import_named, stand_in
 from raycons.runtime.objects.images import MAKE_FUNCTION, Contents
-from raycons.runtime.objects.member_code import MemberCode, import_named, stand_in
 from raycons.runtime.objects.names import method_of, name_of, settings_digest, unwrapping
 from raycons.runtime.serialization.origins import MAIN
 from raycons.runtime.user_code.by_value import FUNCTIONS

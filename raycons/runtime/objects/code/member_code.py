@@ -11,13 +11,13 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any, NamedTuple
 
-from raycons.runtime.objects import modules
-from raycons.runtime.objects.bundles import Manifest, manifest_of
 from raycons.runtime.objects.classes import ClassTable
+from raycons.runtime.objects.code import modules
+from raycons.runtime.objects.code.bundles import Manifest, manifest_of
+from raycons.runtime.objects.code.packages import check_package, member_digest
 from raycons.runtime.objects.digests import content_digest, digest_of
 from raycons.runtime.objects.names import ValuePickler, find_function
-from raycons.runtime.objects.packages import check_package, member_digest
-from raycons.runtime.objects.recursion import is_stack_overflow
+from raycons.runtime.objects.running.recursion import is_stack_overflow
 from raycons.runtime.serialization.bytecode import check_pickle_version
 from raycons.runtime.serialization.classes import needs_definition
 from raycons.runtime.serialization.origins import MAIN

@@ -6,9 +6,9 @@ from importlib.util import find_spec
 
 from msgspec.structs import replace
 
-from raycons.runtime.objects.dormancy import Dormant
-from raycons.runtime.objects.instance import Instance
-from raycons.runtime.objects.packages import member_digest
+from raycons.runtime.objects.code.packages import member_digest
+from raycons.runtime.objects.running.instance import Instance
+from raycons.runtime.objects.versions.dormancy import Dormant
 from raycons.runtime.state_machines.kv.objects import Describe, Description, Examination, Examine
 
 

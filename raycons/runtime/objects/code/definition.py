@@ -19,13 +19,13 @@ from msgspec.structs import replace
 
 from raycons.config import MIB
 from raycons.errors import BadArgument
-from raycons.runtime.objects import checks
-from raycons.runtime.objects.bundles import BundlePickler, Manifest
 from raycons.runtime.objects.classes import _named
+from raycons.runtime.objects.code import checks
+from raycons.runtime.objects.code.bundles import BundlePickler, Manifest
+from raycons.runtime.objects.code.member_code import MemberCode, decimal_settings
+from raycons.runtime.objects.code.packages import files_digest
 from raycons.runtime.objects.images import ImagePickler, failing_part
-from raycons.runtime.objects.member_code import MemberCode, decimal_settings
 from raycons.runtime.objects.names import ValuePickler, find_function, name_of, unwrapping
-from raycons.runtime.objects.packages import files_digest
 from raycons.runtime.serialization.classes import (
     find_class,
     main_program_file,

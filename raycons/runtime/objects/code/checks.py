@@ -9,9 +9,9 @@ from types import CodeType
 from typing import Any
 
 from raycons.errors import BadArgument
-from raycons.runtime.objects.bundles import BundlePickler, MemberClasses, dumps_for_members
 from raycons.runtime.objects.calls import QUERY_MARK
 from raycons.runtime.objects.classes import ClassTable
+from raycons.runtime.objects.code.bundles import BundlePickler, MemberClasses, dumps_for_members
 from raycons.runtime.objects.conditions import DECORATOR_MARK
 from raycons.runtime.serialization import type_hints
 from raycons.runtime.serialization.origins import MAIN

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import IO
 
 from raycons.config import KIB, MIB
-from raycons.runtime.objects.deaths import (
+from raycons.runtime.objects.process.deaths import (
     FILE,
     IN_SNAPSHOT,
     MAX_DEATHS,
@@ -31,8 +31,8 @@ from raycons.runtime.objects.deaths import (
     DeathRecord,
     map_file,
 )
-from raycons.runtime.objects.garbage import GarbageCollector
-from raycons.runtime.objects.host import CALL_LIMIT_S, Host
+from raycons.runtime.objects.process.garbage import GarbageCollector
+from raycons.runtime.objects.process.host import CALL_LIMIT_S, Host
 from raycons.runtime.system import forks, watchdog
 from raycons.runtime.system.python import PYTHON
 

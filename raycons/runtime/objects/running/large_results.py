@@ -16,7 +16,7 @@ from typing import IO, NamedTuple
 import msgspec
 
 from raycons.config import MIB
-from raycons.runtime.objects.host import Host
+from raycons.runtime.objects.process.host import Host
 from raycons.runtime.state_machines.kv.objects import CallOutcome, Fetched, Status
 
 ANSWER_BYTES = 2 * MIB  # after so much in one answer, it takes only small results

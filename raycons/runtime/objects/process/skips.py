@@ -17,7 +17,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from raycons.runtime.objects.host import FINISHED, Host
+from raycons.runtime.objects.process.host import FINISHED, Host
 from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
 from raycons.runtime.state_machines.kv.objects import Checkpoint, ObjectOperation, Skip

@@ -1,0 +1,9 @@
+"""The program's code, from `start` to a member.
+
+definition   makes the operation that installs a class
+checks       refuses a class that cannot be replicated
+bundles      sends the program's classes and functions by value
+member_code  one version of that code in a member
+modules      lets a method find it in `sys.modules`
+packages     checks that a member has the same package as the program
+"""
