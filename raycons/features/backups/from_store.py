@@ -208,7 +208,7 @@ def _settings(folder: Path, origin: StoreOrigin) -> ClusterSettings:
 def _read_tail(store: Store, protocol: str) -> StoredTail:
     if protocol == "raft":
         raft = restore(store, GROUP)
-        applied = LogBase(raft.header.index, raft.header.term, raft.applied_time_us)
+        applied = LogBase(raft.header.index, raft.header.term, raft.header.time_us)
         return StoredTail(raft.header.generation, applied, raft.tail)
     paxos = restore_slots(store, GROUP)
     header = paxos.header

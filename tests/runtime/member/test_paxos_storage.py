@@ -44,7 +44,6 @@ def accepted(slot: int, ballot: int, data: bytes = b"x") -> Proposal:
 def apply(book: MultiPaxosStorage, index: int, time_us: int) -> None:
     book.state.put(Table.CURRENT, b"key", b"%d" % index)
     book.state.end_entry(index, 3, time_us)
-    book.entries_applied(time_us)
 
 
 def test_a_store_says_which_protocol_made_it() -> None:

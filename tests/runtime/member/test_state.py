@@ -333,7 +333,7 @@ def test_staging_begins_empty_and_is_seen_only_after_the_switch(store: Store) ->
     whole.add(msgspec.msgpack.encode([(0, b"new", b"1"), (1, b"new", b"2")]))
     assert dict(state.scan(CURRENT, b"", LAST)) == content
     state.put(CURRENT, b"pending", b"")
-    state.switch_to(GENERATION + 1, (900, 3))
+    state.switch_to(GENERATION + 1, (900, 3), 70)
     assert list(state.scan(CURRENT, b"", LAST)) == [(b"new", b"1")]
     assert list(state.scan(HISTORY, b"", LAST)) == [(b"new", b"2")]
     assert state.get(CURRENT, b"key00001") is None

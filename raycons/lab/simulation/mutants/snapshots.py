@@ -112,8 +112,4 @@ def snapshot_acknowledged_before_fsync(patch: Patch) -> None:
 @mutant("a snapshot's index must be that of its state", scenarios.small_logs)
 def snapshot_named_by_what_is_committed(patch: Patch) -> None:
     """A snapshot's index includes entries that are committed but not applied yet."""
-    patch.edit(
-        ReplicaStorage.snapshot_meta,
-        "SnapshotMeta(\n        self.state.applied,",
-        "SnapshotMeta(\n        self.log.last,",
-    )
+    patch.edit(ReplicaStorage.snapshot_meta, "Meta(self.state.applied,", "Meta(self.log.last,")

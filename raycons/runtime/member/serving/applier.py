@@ -138,7 +138,6 @@ class Applier:
             entries += 1
             size_bytes += len(entry.data)
         self.waiting_bytes -= size_bytes
-        self._storage.entries_applied(entry.time_us)
         while self._coming and self._coming[0][0] <= entry.index:
             self._activate_configuration(*self._coming.popleft()[1:])
         self.apply_at = 0.0 if committed else NEVER

@@ -131,6 +131,13 @@ class StoredSlots(StoredLog):
             for _, record in self._store.scan(Space.LOG, first, self._keys.log_end)
         ]
 
+    def last_time_us(self, through: Index, term: Term) -> int:
+        """The time of the last entry of `term` up to slot `through`; 0 if the log has none."""
+        end = self._keys.entry(through + 1)
+        records = self._store.scan(Space.LOG, self._keys.log, end, reverse=True)
+        entries = (self._entry(record) for _, record in records)
+        return next((entry.time_us for entry in entries if entry.term == term), 0)
+
 
 def put_entries(batch: Batch, keys: GroupKeys, entries: Sequence[Entry]) -> int:
     """Add log entries to a batch; returns their size in bytes."""
@@ -206,7 +213,6 @@ class RestoredRaftState(NamedTuple):
     base: LogBase
     terms: list[tuple[Index, Term]]
     header: StateHeader
-    applied_time_us: int  # the replicated time of the header's entry
     last: Index
     reader: StoredLog
     tail: list[Entry]  # the entries after the applied state
@@ -228,9 +234,9 @@ def restore(store: Store, group: int) -> RestoredRaftState:
             f"group {group}'s state is at entry {header.index}, "
             f"but its log spans {base.index} to {last}"
         )
-    applied_time_us = base.time_us
+    time_us = base.time_us  # the log has the time even if an older release left 0 in the header
     if header.index > base.index:
-        applied_time_us = reader.read(header.index, header.index, 1)[0].time_us
+        time_us = reader.read(header.index, header.index, 1)[0].time_us
     tail: list[Entry] = []
     while header.index + len(tail) < last:
         tail += reader.read(header.index + len(tail) + 1, last, 1 << 20)
@@ -245,8 +251,7 @@ def restore(store: Store, group: int) -> RestoredRaftState:
         read.record(keys.hard_state, HardState),
         base,
         [start for start in terms if start[0] <= last],
-        header,
-        applied_time_us,
+        msgspec.structs.replace(header, time_us=time_us),
         last,
         reader,
         tail,
@@ -277,6 +282,10 @@ def restore_slots(store: Store, group: int) -> RestoredPaxosState:
             f"group {group}'s state is at entry {header.index}, but its log begins after entry "
             f"{base.index}"
         )
+    if not header.time_us:
+        # Releases up to 0.10.0 could lose it. An entry of another term may be void, and later.
+        time_us = max(base.time_us, reader.last_time_us(header.index, header.term))
+        header = msgspec.structs.replace(header, time_us=time_us)
     return RestoredPaxosState(
         read.record(keys.identity, ReplicaIdentity),
         read.record(keys.hard_state, HardState),

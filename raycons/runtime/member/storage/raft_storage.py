@@ -34,7 +34,6 @@ class RaftStorage(ReplicaStorage):
         )
         self.start = Start(found.hard_state, self.log, found.configurations, found.header.index)
         self._terms = found.terms
-        self._applied_time_us = found.applied_time_us
 
     def persist(self, effect: Persist) -> None:
         """Write an effect of the replica, without a sync."""

@@ -77,6 +77,7 @@ class ReplicaStorage:
             header.generation,
             header_key=self._keys.state,
             applied=(header.index, header.term),
+            time_us=header.time_us,
             chunk_operations=CHUNK_OPERATIONS * sixths // 6,
             chunk_bytes=CHUNK_BYTES * sixths // 6,
         )
@@ -86,7 +87,6 @@ class ReplicaStorage:
             (header.configuration_index, header.configuration),
             *header.upcoming,
         ]
-        self._applied_time_us = header.time_us
         self._size = LogSize(header.log_bytes + log_bytes, settings.log_limit_bytes)
 
         self._state_written: Index = header.index  # in the store, but possibly not on disk
@@ -176,10 +176,6 @@ class ReplicaStorage:
 
     # --- the state ------------------------------------------------------------------------------
 
-    def entries_applied(self, time_us: int) -> None:
-        """Set the replicated time of the last applied entry."""
-        self._applied_time_us = time_us
-
     def configuration_applied(self, index: Index, configuration: Configuration) -> None:
         """A configuration was applied; headers from `index` on include it."""
         self._configurations.append((index, configuration))
@@ -211,9 +207,7 @@ class ReplicaStorage:
             known.pop(0)
         index, configuration = known[0]
         upcoming = _pending_configurations(known, at)
-        return SnapshotMeta(
-            self.state.applied, self._applied_time_us, configuration, index, upcoming
-        )
+        return SnapshotMeta(self.state.applied, self.state.time_us, configuration, index, upcoming)
 
     def stage(self, effect: StageChunk, pause: Callable[[], None] = lambda: None) -> None:
         """Write a piece of a snapshot to the next generation; `pause` as in
@@ -251,8 +245,7 @@ class ReplicaStorage:
         self._state_written = index
         self._state_awaited = effect.number, index
         self._sweep_after = effect.number
-        self.state.switch_to(generation, (index, term))
-        self._applied_time_us = meta.time_us
+        self.state.switch_to(generation, (index, term), meta.time_us)
 
     def _replace_log(self, last: Index, batch: Batch) -> None:
         """Replace the log, through `batch`, by a state that includes everything up to `last`."""

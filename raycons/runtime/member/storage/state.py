@@ -99,6 +99,7 @@ class WriteBehindState:
 
     header_key      the key in META for the header, which is written with each chunk
     applied         index and term of the last entry in the store, from its header
+    time_us         the replicated time of that entry
     chunk_operations, chunk_bytes   a chunk is sealed after the entry that exceeds one of them
     cache_bytes     the approximate size of the cache, in addition to the pending changes
     """
@@ -111,6 +112,7 @@ class WriteBehindState:
         *,
         header_key: bytes,
         applied: tuple[int, int] = (0, 0),
+        time_us: int = 0,
         chunk_operations: int = CHUNK_OPERATIONS,
         chunk_bytes: int = CHUNK_BYTES,
         cache_bytes: int = 8 * 1024 * 1024,
@@ -121,9 +123,9 @@ class WriteBehindState:
         self._chunk_operations = chunk_operations
         self._chunk_bytes = chunk_bytes
         self._cache_bytes = cache_bytes
-        self.switch_to(generation, applied)
+        self.switch_to(generation, applied, time_us)
 
-    def switch_to(self, generation: int, applied: tuple[int, int]) -> None:
+    def switch_to(self, generation: int, applied: tuple[int, int], time_us: int) -> None:
         """Clear the memory, and use the state that the store has under `generation`.
 
         This is for an installed snapshot: call it when the store's header has the new generation.
@@ -131,7 +133,8 @@ class WriteBehindState:
         self.generation = generation
         self._prefix = state_prefix(self._group, generation)
         self._applied = self._in_store = applied
-        self._time_us = 0
+        # A state machine may write before the next entry, and that chunk's header needs the time.
+        self._time_us = time_us
         self._open = _Chunk()
         self._current, self._history = self._open.tables
         self._open_bytes = 0
@@ -251,6 +254,11 @@ class WriteBehindState:
     def applied(self) -> tuple[int, int]:
         """Index and term of the last applied entry."""
         return self._applied
+
+    @property
+    def time_us(self) -> int:
+        """The replicated time of the last applied entry."""
+        return self._time_us
 
     @property
     def applied_in_store(self) -> tuple[int, int]:
