@@ -81,6 +81,7 @@ QUICK = [
     "condition-not-checked-again",
     "waiter-not-checked-on-arrival",
     "replaced-timer-still-runs",
+    "time-stored-as-zero",
 ]
 
 

@@ -4,6 +4,7 @@
     applied-in-order   the state applies each entry once, in order
     snapshot-is-whole  a received state consists of all pieces of one snapshot, in order, and of
                        nothing else
+    stored-time        the replicated time of the state on the disk never decreases
 
 After a power failure the store holds some prefix of the batches. So each prefix must be consistent,
 and an inconsistency is found at the batch that causes it, without a crash.
@@ -98,6 +99,7 @@ class DiskChecker:
         self._keeps_later = keeps_later
         self._staged: tuple[int, int] = (0, 0)  # the snapshot, and its number of staged pieces
         self._to_install: deque[Checksum] = deque()  # one `drain` may return several
+        self._time_us = 0  # of the state on the disk
 
     # --- batches ----------------------------------------------------------------------------------
 
@@ -121,6 +123,13 @@ class DiskChecker:
                 f"the log of replica {self._id} begins after entry {begins}, but the state on its "
                 f"disk ends with {header.index}",
             )
+        if header.time_us < self._time_us:
+            raise Violation(
+                "stored-time",
+                f"replica {self._id} stores the time {header.time_us} with entry {header.index}, "
+                f"but its disk had {self._time_us}",
+            )
+        self._time_us = header.time_us
 
     def _header(self) -> StateHeader:
         header = self._store.get(Space.META, self._keys.state)
@@ -133,6 +142,7 @@ class DiskChecker:
         """The process has started: check each entry that its engine applies from now on."""
         self._staged = 0, 0
         self._to_install.clear()
+        self._time_us = self._header().time_us  # a crash may have lost the later headers
         state, applier = engine._storage.state, engine._applier
         apply_entry = applier._apply_entry
 

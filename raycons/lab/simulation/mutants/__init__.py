@@ -14,7 +14,7 @@ elections, replication, commit, membership, snapshots   Raft
 reads, leases, levels                                   reads
 multipaxos, registers                                   MultiPaxos and CASPaxos
 synod                                                   single-decree Paxos, for the explorer
-storage, identity, sessions                             members and clients
+storage, stored_time, identity, sessions                members and clients
 coordination, transactions, archive, objects            features
 
 The product has no switches for bugs: a planted mutant changes the shipped code in this process

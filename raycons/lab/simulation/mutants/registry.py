@@ -27,6 +27,7 @@ GROUPS = (
     "transactions",
     "archive",
     "objects",
+    "stored_time",
 )
 # The duties whose mutants are not planted into Raft.
 PROTOCOL_OF = {
@@ -35,6 +36,7 @@ PROTOCOL_OF = {
     "transactions": "transactions",
     "archive": "archive",
     "objects": "state-machine",
+    "stored_time": "state-machine",
 }
 
 Mutation = Callable[[Patch], None]
