@@ -71,6 +71,7 @@ class MultiPaxosDiskMirror:
         self.known: Index = 0  # up to this slot, its disk holds all chosen values
         self.vouched_for: Index = 0  # the highest such slot that it has reported to others
         self.lost = False  # whether the disk has lost what it reported as durable
+        self.forgotten: set[Acceptance] = set()  # what it has lost of `earlier`
         self._durable = durable
         self._writes: deque[UnsyncedWrite] = deque()
 
@@ -198,6 +199,7 @@ class MultiPaxosDiskMirror:
         slot = held.entry.index
         if slot > self.base.index:
             self.slots[slot] = held
+            self.forgotten.discard(held)
             if held.ballot != DECIDED:
                 self.earlier.setdefault(slot, []).append(held)
             self._durable(self.id, slot, held)
@@ -208,6 +210,7 @@ class MultiPaxosDiskMirror:
         The replica's next start shows what is left.
         """
         self.slots, self.known, self.lost = {}, 0, True
+        self.forgotten.update(*self.earlier.values())
         self._writes.clear()
 
     # --- crashes ----------------------------------------------------------------------------------

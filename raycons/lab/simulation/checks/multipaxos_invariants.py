@@ -465,7 +465,7 @@ class MultiPaxosInvariants(ReplicaAgreement):
             if slot < message.first or (message.next and slot >= message.next):
                 continue
             held, proposal = mirror.accepted_below(slot, message.ballot), told_of.get(slot)
-            if held is None or slot <= message.base:
+            if held is None or held in mirror.forgotten or slot <= message.base:
                 continue
             if proposal is None or proposal.ballot < held.ballot:
                 raise Violation(
