@@ -21,8 +21,10 @@ VERSIONS = {
     "0.7.0": "b9933a3f",
     "0.8.0": "3c44c42e",  # format 7
     "0.9.0": "74c6f30b",  # format 8
+    "0.10.0": "bec55322",  # format 9
 }
 RELEASES = ("514b2f56", *VERSIONS.values())  # the first is an earlier 0.1.0, with format 2
+PROMISED = VERSIONS["0.10.0"]  # its programs keep working; of earlier releases, only the data does
 
 # Python 3.11, and raycons 0.10.0, which is the last release for it.
 OTHER_PYTHON = ROOT / ".venv-other-python" / "bin" / "python"

@@ -142,7 +142,7 @@ def test_programs_of_both_releases_work_during_an_upgrade_and_find_their_data(
     sandbox: Sandbox, commit: str
 ) -> None:
     old, new = releases.check_out(commit, sandbox.root / "old"), releases.ROOT
-    has_map = (old / "raycons" / "batches").exists()
+    has_map = any((old / "raycons" / it).exists() for it in ("batches", "features/jobs"))
     runs = Runs(sandbox, with_map=has_map)
     releases.up_with(sandbox, old)
     runs.next(old, after=BEGIN_BATCH * has_map)
@@ -189,6 +189,8 @@ FORMS = {
     "caspaxos": ("--protocol caspaxos", [[1], [2]]),
     "separate roles": (SEPARATE_ROLES, [[3, 5], [1, 2]]),
 }
+# `upgraded` tells members apart by their version, which this code may share with the last release.
+OTHER_VERSION = [it for name, it in releases.VERSIONS.items() if name != raycons.__version__][-1]
 CONNECT = f"""
 import json, os, time, raycons
 
@@ -216,7 +218,7 @@ print([int(kv.get("count")), upgraded()])
 )
 @pytest.mark.timeout(900)
 def test_members_and_clients_of_both_releases_work_together(sandbox: Sandbox, form: str) -> None:
-    old, new = releases.check_out(releases.RELEASES[-1], sandbox.root / "old"), releases.ROOT
+    old, new = releases.check_out(OTHER_VERSION, sandbox.root / "old"), releases.ROOT
     options, steps = FORMS[form]
     releases.up_with(sandbox, old, *options.split())
     counts = run(sandbox, CONNECT + COUNT, old)
@@ -281,7 +283,7 @@ wait_for_writes()
 )
 @pytest.mark.timeout(900)
 def test_an_upgrade_under_load_loses_no_write_and_no_lock(sandbox: Sandbox, options: str) -> None:
-    old = releases.check_out(releases.RELEASES[-1], sandbox.root / "old")
+    old = releases.check_out(OTHER_VERSION, sandbox.root / "old")
     releases.up_with(sandbox, old, *options.split())
     with running_script(sandbox, CONNECT + LOAD, old) as load:
         load.wait_for(1)

@@ -144,7 +144,9 @@ def _lines(name: str, thing: Any, *, is_offered: bool) -> Iterator[str]:
         value = getattr(thing, member, None)
         path = f"{name}.{member}"
         if path not in DROPPED:
-            yield _call(path, value) if is_ours(value) and inspect.isroutine(value) else path
+            # `isroutine` also accepts a `cached_property`.
+            is_method = is_ours(value) and inspect.isroutine(value) and callable(value)
+            yield _call(path, value) if is_method else path
 
 
 def _is_made_by_users(kind: type) -> bool:

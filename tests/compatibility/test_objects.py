@@ -1,4 +1,4 @@
-"""The objects that 0.9.0 has stored open, are not taken for edited, and upgrade by name."""
+"""The objects that releases have stored open, are not taken for edited, and upgrade by name."""
 
 import pickle
 from pathlib import Path
@@ -12,8 +12,11 @@ from tests.runtime.objects.group import RemoteGroup
 
 
 @pytest.mark.usefixtures("processes")
-def test_each_idiom_continues_from_a_snapshot_and_from_the_journal(tmp_path: Path) -> None:
-    release = releases.check_out("74c6f30b", tmp_path / "release")
+@pytest.mark.parametrize("version", ["0.9.0", "0.10.0"])
+def test_each_idiom_continues_from_a_snapshot_and_from_the_journal(
+    version: str, tmp_path: Path
+) -> None:
+    release = releases.check_out(releases.VERSIONS[version], tmp_path / "release")
     releases.run(release, "tests.compatibility.stored_objects", str(tmp_path))
     stored = pickle.loads((tmp_path / "stored.pickle").read_bytes())
     assert len(stored) > 50

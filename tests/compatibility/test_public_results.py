@@ -1,4 +1,4 @@
-"""A result of each public type, pickled by each of the last two releases, loads and works."""
+"""A result of each public type, pickled by each release since 0.8.0, loads and works."""
 
 import pickle
 import shutil
@@ -12,6 +12,7 @@ from tests import releases
 from tests.compatibility.annotations import name_of
 from tests.compatibility.public_results import HERE, public_classes, use, values
 
+COMMITS = releases.RELEASES[releases.RELEASES.index(releases.VERSIONS["0.8.0"]) :]
 # By their names without "Async". Any other public class needs an example in `public_results.py`.
 NO_RESULTS = {
     # Handles; `test_pickles.py` covers those that can be pickled.
@@ -19,7 +20,7 @@ NO_RESULTS = {
     *("Queue", "Item", "Items", "Ticket", "Lock", "RwLock", "Lease", "ClaimHandle"),
     *("Synod", "Proposer", "Acceptor", "Learner", "DurableActor", "DurableClass", "Map"),
     *("Transaction", "KeyValue", "Recorder", "Call", "Recording", "PostgresServer"),
-    *("StateMachine", "CurrentCall"),
+    *("StateMachine", "CurrentCall", "FakeClock"),
     # Arguments, their builders, and base classes.
     *("QuorumSystem", "Majority", "Flexible", "Grid", "Weighted", "WithPassword", "Participant"),
     *("KeyOf", "Steps", "QueueSteps", "ValueCodec", "Model", "Node", "Raft", "MultiPaxos"),
@@ -33,7 +34,7 @@ NAMESAKES = {
 
 
 @pytest.mark.usefixtures("processes")
-@pytest.mark.parametrize("commit", releases.RELEASES[-2:])
+@pytest.mark.parametrize("commit", COMMITS)
 def test_the_results_of_a_release_load_and_work(commit: str, tmp_path: Path) -> None:
     release = releases.check_out(commit, tmp_path / "release")
     sweeps = (
