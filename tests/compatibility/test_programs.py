@@ -1,4 +1,4 @@
-"""The simulations that the last two releases published reach the same verdicts on this code.
+"""The simulations that 0.10.0 published reach the same verdicts on this code.
 
 Other tests run today's programs, so CI runs only those that have since been changed or removed.
 The long variants run the rest.
@@ -20,24 +20,23 @@ from tests.docs.test_coordination import run
 from tests.lab.nodes.test_examples import CORRECT
 from tests.notebooks.execution import METADATA, execute
 
-# The only edits that a released program may get. Each is a conflict that the manual lists.
-CONFLICTS = {
-    ("623ccbae", "notebooks/10-break-raft.ipynb"): (
-        "RaftSettings(max_append_bytes=1)",
-        "RaftSettings(max_append_bytes=1, max_inflight_messages=1)",
+# The only edits that a released program may get: by file, the old text and the new one. Each is a
+# conflict that the manual lists.
+CONFLICTS: dict[str, tuple[str, str]] = {}
+# Names from cells that are left out because they need a cluster.
+PRELUDES = {
+    "notebooks/05-side-by-side.ipynb": (
+        "from statistics import median; protocols = 'raft', 'multipaxos', 'caspaxos'"
     ),
 }
-# Names from cells that are left out because they need a cluster.
-PRELUDES = dict.fromkeys(
-    ["notebooks/5-side-by-side.ipynb", "notebooks/05-side-by-side.ipynb"],
-    "from statistics import median; protocols = 'raft', 'multipaxos', 'caspaxos'",
-)
-PROTOCOLS = {"abd": "ABD", "paxos": "Paxos", "raft": "Raft", **CORRECT}
+PROTOCOLS = {"abd": "ABD", "leaderless": "Leaderless", "paxos": "Paxos", "raft": "Raft", **CORRECT}
 CHECK_PROTOCOL = """
 import raycons, {module} as example
 result = raycons.lab.check(example.{protocol}, seeds=24, **getattr(example, "PROMISES", dict()))
 assert result, result
 """
+# What the release's tests of the papers need from its `conftest.py`, which imports its internals.
+FIXTURES = "import pytest\nprocesses = pytest.fixture(lambda: None, name='processes')"
 WITHOUT_RAY = "import sys; sys.modules['ray'] = None"
 
 pytestmark = pytest.mark.timeout(1200)
@@ -45,7 +44,6 @@ pytestmark = pytest.mark.timeout(1200)
 
 @dataclass(frozen=True)
 class Release:
-    commit: str
     tree: Path
     changed: bool  # selects the programs that differ from today's, or else the others
 
@@ -53,7 +51,7 @@ class Release:
         found, present = simulations(self.tree, *patterns), simulations(releases.ROOT, *patterns)
         assert len(found) >= at_least, f"simulations were overlooked: found only {[*found]}"
         return {
-            name: [cell.replace(*CONFLICTS.get((self.commit, name), ("", ""))) for cell in cells]
+            name: [cell.replace(*CONFLICTS.get(name, ("", ""))) for cell in cells]
             for name, cells in found.items()
             if (cells not in present.values()) == self.changed  # under any name
         }
@@ -64,18 +62,17 @@ def changed(request: pytest.FixtureRequest) -> bool:
     return request.param == "changed"
 
 
-@pytest.fixture(params=releases.RELEASES[-2:])
+@pytest.fixture
 def release(
-    request: pytest.FixtureRequest,
     changed: bool,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     processes: None,
 ) -> Release:
     """Its tree lacks the package, so that its programs can only import the present one."""
-    tree = releases.check_out(request.param, tmp_path / "release", ":!raycons")
+    tree = releases.check_out(releases.PROMISED, tmp_path / "release", ":!raycons")
     monkeypatch.chdir(tree)
-    return Release(request.param, tree, changed)
+    return Release(tree, changed)
 
 
 def test_the_assertions_of_the_notebooks_hold(release: Release, tmp_path: Path) -> None:
@@ -105,7 +102,9 @@ def test_the_examples_keep_their_results(release: Release) -> None:
     papers = {name for name in programs if name.startswith("examples/papers/")}
     if papers:  # the expected numbers are in the release's tests
         tests = "tests/lab/experiments/test_papers.py"
-        subprocess.run([sys.executable, "-m", "pytest", "--noconftest", tests], check=True)
+        Path("stubs.py").write_text(FIXTURES)
+        pytest_alone = [sys.executable, "-m", "pytest", "--noconftest", "-p", "stubs"]
+        subprocess.run([*pytest_alone, tests], check=True)
     for name in sorted(programs.keys() - papers):
         if name.startswith("examples/protocols/"):
             path = Path(name)
