@@ -37,6 +37,7 @@ from raycons.runtime.state_machines.kv.objects import (
     Call,
     CallOutcome,
     ClassInfo,
+    Describe,
     Description,
     Examination,
     Examine,
@@ -51,6 +52,7 @@ if TYPE_CHECKING:
 
 POLL_S = 0.1
 LOOK_S = 1.0  # without an answer, before asking the members why
+MAX_EDITS = 8  # that an error names
 
 
 async def attach(
@@ -59,7 +61,10 @@ async def attach(
     timeout_s: float,
     replace_archived_log: Callable[[], Awaitable[None]],
 ) -> None:
-    """Have the members run this version of the class. Raises what `__upgrade__` raises."""
+    """Have the members run this version of the class.
+
+    Raises what `__upgrade__` raises, and BadArgument if they run other code as this version.
+    """
     cluster = connection.cluster_spec
     if not cluster.settings.state_machine:  # a supervisor of an earlier release ignores the setting
         raise Unsupported(
@@ -78,7 +83,7 @@ class _Attachment:
 
     async def run(self, replace_archived_log: Callable[[], Awaitable[None]]) -> None:
         found = await self._describe_unless_stuck()
-        info = found.info or found.dormant
+        info, installed = found.info or found.dormant, b""
         if info is None or info.version < self._definition.info.version:
             install = await self._operation(info)
             if found.dormant is not None:
@@ -88,15 +93,15 @@ class _Attachment:
                 await replace_archived_log()
             for line in (await self._submit(install)).splitlines():
                 _warn(f"after the upgrade to version {install.info.version}, {line}")
+            installed = install.code
             found = await self._describe()  # another program may have been faster
         if found.dormant is not None:
             raise dormant_error(found)
-        if found.info is not None and await in_calling_thread(self._is_edited, found, found.info):
-            _warn(
-                f"cluster {self._name!r} runs other code for version {found.info.version} of "
-                f"{found.info.name}, and keeps it; to replace it, pass "
-                f"version={found.info.version + 1}"
-            )
+        outcome = await self._drive(ask(Describe(with_code=True), self._timeout_s))
+        found = msgspec.msgpack.decode(outcome.value, type=Description)
+        if found.info is not None and found.code[0] != installed:
+            _check_compatible(self._name, found.info, self._definition.info)
+            await in_calling_thread(self._check_unedited, found.info, found.code)
 
     async def _discard_log(self, through: int) -> None:
         import ray
@@ -119,13 +124,15 @@ class _Attachment:
                     await member.handle.discard_log.remote(through)
             await asyncio.sleep(POLL_S)
 
-    def _is_edited(self, found: Description, info: ClassInfo) -> bool:
-        definition = self._definition
-        return (
-            info.digest != definition.info.digest
-            or found.imported_digest not in ("", definition.imported_digest)
-            or definition.is_edited(found.versions, found.copied, info.file)
-        )
+    def _check_unedited(self, info: ClassInfo, bundles: tuple[bytes, ...]) -> None:
+        if edits := self._definition.edits(bundles, info.file):
+            more = f", and {len(edits) - MAX_EDITS} more" if len(edits) > MAX_EDITS else ""
+            raise BadArgument(
+                f"cluster {self._name!r} runs other code for version {info.version} of "
+                f"{info.name}: in this program, {', '.join(edits[:MAX_EDITS])}{more}. The cluster "
+                f"keeps its code and data. To upgrade it, pass version={info.version + 1}. To "
+                f"attach without comparing, call raycons.connect({self._name!r})"
+            )
 
     async def _describe_unless_stuck(self) -> Description:
         """Members may elect a leader before they reach a call that needs the old Python."""

@@ -6,13 +6,14 @@ or that Ray sent to another process, has the same digests.
 """
 
 import dis
+import re
 import sys
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 from hashlib import blake2b
 from inspect import isfunction, unwrap
-from types import CodeType, FrameType
+from types import CodeType, FrameType, FunctionType
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -81,6 +82,30 @@ def code_digest(code: Iterable[Any]) -> str:
         constants = (name for name in named if name.isupper() and type(named[name]) in _LITERALS)
         parts |= {repr((name, named[name])) for name in constants}
     return _digest(sorted(parts))
+
+
+def instructions_digest(function: FunctionType) -> str:
+    """The digest of a function's bytecode."""
+    return _digest(_unmerged(_instructions(function.__code__)))
+
+
+def _unmerged(instructions: list[Any]) -> list[Any]:
+    """Python merges two loads or stores only on one line, so reformatting would be an edit."""
+    arguments, *steps = instructions
+    found: list[tuple[str, Any]] = []
+    starts = []
+    for opname, argument in steps:
+        starts.append(len(found))
+        if parts := re.findall("(?:LOAD|STORE)_FAST", opname):
+            found += zip(parts, argument if len(parts) > 1 else [argument], strict=True)
+        else:
+            is_code = isinstance(argument, list) and argument and isinstance(argument[0], tuple)
+            found.append((opname, _unmerged(argument) if is_code else argument))
+    starts.append(len(found))
+    return [
+        arguments,
+        *((op, starts[it] if dis.opmap[op] in dis.hasjrel else it) for op, it in found),
+    ]
 
 
 def _methods(kind: type) -> Iterator[CodeType]:

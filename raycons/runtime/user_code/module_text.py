@@ -97,7 +97,7 @@ def is_edited(module: ModuleType, functions: Iterable[FunctionType]) -> bool:
         if imported is None or _outline(imported) != _outline(present):
             return True
     return any(
-        not (_defines(present, each.__code__) and _has_defaults(text, each))
+        not (defines(present, each.__code__) and _has_defaults(text, each))
         for each in functions
         if each.__code__.co_filename == spec.origin and not _is_replaced(module, each.__code__)
     )
@@ -137,11 +137,11 @@ def _outline(code: CodeType) -> tuple[Any, ...] | None:
     return tuple(step for step, following in pairs if docstring not in (step, following))
 
 
-def _defines(outer: CodeType, code: CodeType) -> bool:
+def defines(outer: CodeType, code: CodeType) -> bool:
     """Whether a function of this name and with these instructions is inside `outer`."""
     if outer.co_qualname == code.co_qualname:
         return analyze_code(outer).instructions == analyze_code(code).instructions
-    return any(_defines(each, code) for each in outer.co_consts if isinstance(each, CodeType))
+    return any(defines(each, code) for each in outer.co_consts if isinstance(each, CodeType))
 
 
 def _has_defaults(text: bytes, function: FunctionType) -> bool:

@@ -169,7 +169,7 @@ def test_handles_upgrades_and_the_report_of_a_divergence(cluster_factory: Cluste
         self.stamped = version
 
     edited = type("Bank", (Bank,), {"__upgrade__": upgrade, "echo": lambda self: self.stamped})
-    with pytest.warns(RuntimeWarning, match="pass version=1"):
+    with pytest.raises(raycons.BadArgument, match="pass version=1"):
         cluster_factory.start(state_machine=edited)
     cluster_factory.start(state_machine=edited, version=1)
     assert (bank.echo(), bank.balance("a")) == (0, 4)

@@ -6,7 +6,6 @@ import os
 import shutil
 import subprocess
 import sys
-import warnings
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -232,13 +231,28 @@ def define(source: str) -> dict[str, Any]:
     return names
 
 
-def test_each_start_warns_about_an_edit(cluster_factory: ClusterFactory) -> None:
-    source = 'PRICES = {"tea": %d}\nclass Shop:\n    def sell(self): return PRICES["tea"]'
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("default")
-        for price in (3, 3, 4, 4, 5):
-            cluster_factory.start(state_machine=define(source % price)["Shop"], replicas=1)
-    assert sum("pass version=1" in str(each.message) for each in caught) == 3
+def test_start_refuses_an_edit_and_changes_nothing(cluster_factory: ClusterFactory) -> None:
+    def bank(sign: str) -> Any:
+        source = "import time\nSTART = time.time()\nclass Bank:\n total = 100\n"
+        source += f" def withdraw(self, n):\n  self.total {sign}= n\n  return START and self.total"
+        return define(source)["Bank"]
+
+    cluster = cluster_factory.start(state_machine=bank("+"), replicas=1)
+    name, handle = cluster.name, cluster.state_machine()
+    advice = r"Bank\.withdraw was changed\. .* version=1\. .* raycons\.connect"
+    with pytest.raises(raycons.BadArgument, match=advice):
+        cluster_factory.start(state_machine=bank("-"))
+    assert handle.withdraw(1) == 101
+    assert cluster_factory.start(state_machine=bank("+")).state_machine().withdraw(0) == 101
+
+    raycons.stop(name)
+    with pytest.raises(raycons.BadArgument, match=advice):
+        cluster_factory.start(state_machine=bank("-"))
+    with closing(raycons.connect(name)) as restarted:
+        assert restarted.state_machine().withdraw(1) == 102
+    for total in (100, 98):
+        upgraded = cluster_factory.start(state_machine=bank("-"), version=1)
+        assert upgraded.state_machine().withdraw(2) == total
 
 
 def test_a_handle_sends_a_class_again_after_an_upgrade(

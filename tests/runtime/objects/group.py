@@ -80,9 +80,12 @@ class Group:
     def describe(self) -> Description:
         return msgspec.msgpack.decode(self.ask(Describe()).value, type=Description)
 
+    def edits(self, state_machine: Any) -> list[str]:
+        found = msgspec.msgpack.decode(self.ask(Describe(with_code=True)).value, type=Description)
+        return Definition(state_machine).edits(found.code, "")
+
     def is_edited(self, state_machine: Any) -> bool:
-        found = self.describe()
-        return Definition(state_machine).is_edited(found.versions, found.copied, "")
+        return bool(self.edits(state_machine))
 
     def arguments(self, method: str, arguments: Any) -> bytes:
         found = self.describe()

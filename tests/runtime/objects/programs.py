@@ -95,6 +95,8 @@ def loaded(root: Path, main: str, form: str = "notebook") -> Iterator[ModuleType
     if form != "notebook":
         module.__file__ = file = str(root / "program.py")
         Path(file).write_text(main)
+    else:
+        vars(module)["_ih"] = ["", main]  # the cells, as IPython keeps them
     with without_program(module), mock.patch.object(sys, "path", [str(root), *sys.path]):
         importlib.invalidate_caches()
         exec(compile(main, file, "exec", dont_inherit=True), vars(module))

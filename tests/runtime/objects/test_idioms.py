@@ -1,28 +1,12 @@
 """Each idiom, in each form of a program, behaves like a plain object through all stages."""
 
 from pathlib import Path
-from types import ModuleType
 
 import pytest
-
-from raycons.runtime.user_code import edits
-from raycons.runtime.user_code.program import is_user_module
 
 from . import programs
 from .group import RemoteGroup
 from .idioms import IDIOMS
-
-
-@pytest.fixture(autouse=True)
-def only_this_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise, each check for an edit reads the thousand files of this suite."""
-
-    def is_in_program(module: ModuleType) -> bool:
-        file = str(vars(module).get("__file__"))
-        return file.startswith(folder) and is_user_module(module)
-
-    folder = str(tmp_path)
-    monkeypatch.setattr(edits, "is_user_module", is_in_program)
 
 
 def run(titles: list[str], form: str, folder: Path) -> None:

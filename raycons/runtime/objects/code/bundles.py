@@ -37,11 +37,12 @@ _NEWER_MODULES = (b"raycons.runtime.objects.names", b"raycons.runtime.user_code"
 class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a bundle says about its code."""
 
-    versions: dict[str, tuple[str, str]] = {}  # a `CodeVersion` by key; "": the replicated class
+    versions: dict[str, tuple[str, str]] = {}  # only 0.10.0 wrote and compared these
     copied: tuple[str, ...] = ()  # installed packages that count as the program's own
     imported: str = ""  # the package of the replicated class, if it could not be copied
     imported_digest: str = ""
     decimal: dict[str, Any] = {}  # the arguments of the program's `decimal.Context`
+    sources: dict[str, list[str]] = {}  # see `Outline.sources`
 
 
 class MemberClasses(NamedTuple):
@@ -165,7 +166,7 @@ def _has_namesake(kind: type, keys: Collection[str]) -> bool:
 
 @functools.lru_cache(maxsize=256)
 def _bundle_of_one(kind: type, _copied: tuple[str, ...]) -> tuple[bytes, set[str]]:
-    from raycons.runtime.user_code.edits import code_version  # members don't need it
+    from raycons.runtime.user_code.outline import Outline  # members don't need it
 
-    pickler, manifest = BundlePickler(), Manifest({key_of(kind): code_version(kind)})
+    pickler, manifest = BundlePickler(), Manifest(sources=Outline([kind]).sources())
     return pickler.bundle([kind], {}, manifest), pickler.imports

@@ -11,7 +11,7 @@ import inspect
 import io
 import re
 import sys
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from types import ModuleType
 from typing import Any, NamedTuple
 
@@ -19,9 +19,9 @@ from msgspec.structs import replace
 
 from raycons.config import MIB
 from raycons.errors import BadArgument
-from raycons.runtime.objects.classes import _named
+from raycons.runtime.objects.classes import ClassTable, _named
 from raycons.runtime.objects.code import checks
-from raycons.runtime.objects.code.bundles import BundlePickler, Manifest
+from raycons.runtime.objects.code.bundles import BundlePickler, Manifest, manifest_of
 from raycons.runtime.objects.code.member_code import MemberCode, decimal_settings
 from raycons.runtime.objects.code.packages import files_digest
 from raycons.runtime.objects.images import ImagePickler, failing_part
@@ -38,7 +38,7 @@ from raycons.runtime.serialization.type_hints import lazy_annotations
 from raycons.runtime.state_machines.kv.objects import ClassInfo, Install
 from raycons.runtime.user_code.by_value import FUNCTIONS, in_modules
 from raycons.runtime.user_code.class_code import code_digest
-from raycons.runtime.user_code.edits import CodeVersion, code_version
+from raycons.runtime.user_code.outline import Outline
 from raycons.runtime.user_code.program import (
     can_be_copied,
     is_built_on,
@@ -125,20 +125,30 @@ class Definition:
             code = BundlePickler().bundle(contents.kinds, {}, Manifest())
         return Install(self.info, code, file.getvalue(), self._seed)
 
-    def is_edited(
-        self, versions: Mapping[str, tuple[str, str]], copied: Iterable[str], file: str
-    ) -> bool:
-        """Whether this program has edited one of the classes that the members have."""
-        kinds = {"": self._kind, **dict(_present(versions.keys() - {""}, file))}
-        with own_packages({*copied, *self._copied}):
-            return any(
-                self._version(kinds[key]).differs_from(CodeVersion(*stored))
-                for key, stored in versions.items()
-                if isinstance(kinds.get(key), type)
-            )
+    def edits(self, bundles: Sequence[bytes], file: str) -> list[str]:
+        """What this program has changed in the members' code, such as "Bank.withdraw was changed".
 
-    def _version(self, kind: type) -> CodeVersion:
-        return code_version(kind, self._decimal) if kind is self._kind else code_version(kind)
+        `file` is the main program that has installed their code.
+        """
+        manifest, table = manifest_of(bundles[0]), ClassTable()
+        if manifest.imported_digest and manifest.imported_digest != files_digest(manifest.imported):
+            return [f"the package {manifest.imported} is another release"]
+        try:
+            kind, *others = table.add(bundles[0])
+        except Exception:  # noqa: BLE001  it may need a package that only the members have
+            return []
+        sources = manifest.sources
+        for bundle in bundles[1:]:  # with the classes of arguments
+            with contextlib.suppress(Exception):
+                table.add(bundle)
+                sources = manifest_of(bundle).sources | sources
+        names = others[-1] if others and type(others[-1]) is dict else {}
+        with own_packages({*manifest.copied, *self._copied}):
+            held = _names_of(_contents(self._kind, self._value, can_be_copied).found)
+            stored = {key: names[key] for key in held.keys() & names.keys()} | table.by_key
+            ours = dict(_present(stored.keys() - {table.keys.get(kind, "")}, file))
+            old = Outline([kind, *(stored[key] for key in ours)])
+            return Outline([self._kind, *ours.values()]).edits(old, sources)
 
     def _build(
         self, copied: tuple[str, ...], present: dict[str, Any], lacking: set[str]
@@ -165,19 +175,8 @@ class Definition:
         if whole.file.tell() > MAX_CODE_BYTES:
             names, whole = {}, required
         names |= _names_of([*whole.found, *whole.modules])
-        roots = {*kinds, *(whole.keys.keys() - required.keys.keys())}
-        versions = {
-            "" if it is self._kind else whole.keys[it]: self._version(it)
-            for it in roots
-            if it in whole.keys
-        }
-        manifest = Manifest(
-            dict(sorted(versions.items())),
-            copied,
-            self.imported,
-            self.imported_digest,
-            self._decimal,
-        )
+        sources = Outline([*kinds, *whole.keys, *contents.found]).sources()
+        manifest = Manifest({}, copied, self.imported, self.imported_digest, self._decimal, sources)
         code = BundlePickler().bundle(kinds, names, manifest)
         # This process may have reloaded the package, so only members check its release.
         unchecked = replace(manifest, imported_digest="")
@@ -252,7 +251,7 @@ def _contents(kind: type, value: Any, is_own: Callable[[str], bool]) -> _Content
 
 
 def _released_digest(kind: type, value: Any) -> str:
-    """The digest that 0.9.0 stores and compares; "" for a class that it refuses."""
+    """The digest that programs of 0.9.0 and 0.10.0 compare; "" for a class that it refuses."""
     pickler = BundlePickler(is_outside_site_packages, NullFile())
     pickler.sends_lazy_annotations = False
     with contextlib.suppress(Exception):
