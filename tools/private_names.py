@@ -21,6 +21,7 @@ ALLOWED = {
     *("_get_tx_start_command", "_tpc"),  # psycopg
     "_favoured",  # the simulator sets it on replicas
     "_ident",  # psutil
+    *("_inst", "_rand"),  # the global generators of random and numpy
     "_isLeader",  # PySyncObj
     "_logger",  # loguru
     "_metadata",  # pandas

@@ -263,12 +263,19 @@ class FollowerView(Protocol):
         """How the leader sends to the follower, in one word."""
 
 
+class FormatVersions(msgspec.Struct):
+    """The formats of commands that a replica can work with."""
+
+    newest: int  # that this release handles
+    offered: int  # to which the leader may raise the group; the driver can hold it back
+
+
 class Replica(Protocol):
     """One replica of one group, with any protocol."""
 
     id: ReplicaId
     settings: RaftSettings
-    newest_version: int  # the newest format that this release handles
+    versions: FormatVersions
     role: Any  # as in RoleChanged
     term: Term
     leader: ReplicaId  # 0: unknown

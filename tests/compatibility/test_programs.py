@@ -22,7 +22,7 @@ from tests.notebooks.execution import METADATA, execute
 
 # The only edits that a released program may get: by file, the old text and the new one. Each is a
 # conflict that the manual lists.
-CONFLICTS: dict[str, tuple[str, str]] = {}
+CONFLICTS = {"docs/guides/experiments.md": ("time.time_ns()", "id(self)")}
 # Names from cells that are left out because they need a cluster.
 PRELUDES = {
     "notebooks/05-side-by-side.ipynb": (

@@ -68,6 +68,7 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
     archive, and the start and the end of a unit, whose age another host shows or measures, and the
     expiry of a cloud's credentials. Replaced results are kept for a week, across hosts and runs.
     Two restores know nothing of each other, so only the date can order their revisions.
+    The methods of a replicated class can read the date.
     """
     files = [file for file in sorted(PACKAGE.rglob("*.py")) if [*names_of_wall_clocks(file)]]
     allowed = (
@@ -86,6 +87,7 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
         "features/jobs/maps/running_units.py",
         "lab/bench/work/map_jobs.py",
         "lab/nodes/inspection.py",  # only names them, to find them in a user's code
+        "lab/simulation/objects/ledger.py",
         "cli/archive_status.py",
         "cli/transactions.py",
         "runtime/cluster/store_holders.py",
@@ -95,6 +97,10 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
         "features/transactions/records.py",
         "features/transactions/registration.py",
         "runtime/member/clock.py",
+        "runtime/stamps.py",
+        "runtime/objects/code/definition.py",
+        "runtime/objects/determinism/substitutes.py",
+        "runtime/objects/fake_clock.py",
         "features/queues/items.py",
         "features/queues/rules.py",
     )

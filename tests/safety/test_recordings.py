@@ -196,6 +196,7 @@ UNRECORDED = {
     "runtime/cluster/test_registers.py::"
     "test_what_registers_cannot_do_is_refused_and_members_come_and_go": "all it asks is refused",
     "features/state_machine/test_on_ray.py::OLD_CLIENT": "a program of the last release",
+    "features/state_machine/test_determinism_on_ray.py": "calls of a class, and a single write",
     "features/state_machine/test_upgrades_on_ray.py": "programs of a user's own",
     "runtime/cluster/test_nodes.py::test_everything_is_killed_and_ray_starts_anew": (
         "its process is killed, and writes its history by itself"

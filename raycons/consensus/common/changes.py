@@ -77,10 +77,10 @@ class Changes:
     def check_upgrade(self, now: float) -> None:
         """Once a heartbeat: raise the group's version to the newest that every member handles."""
         state = self.leader.state
-        if state.newest_version <= state.configuration.version or not self.may_begin():
+        if state.versions.offered <= state.configuration.version or not self.may_begin():
             return
         versions = [progress.version for progress in self.leader.progress.values()]
-        handled = min([state.newest_version, *versions])
+        handled = min([state.versions.offered, *versions])
         if handled > state.configuration.version:
             self.append(membership.raise_version(state.configuration, handled), now)
 

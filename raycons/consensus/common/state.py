@@ -10,6 +10,7 @@ from raycons.consensus.common.outbox import Outbox
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import (
     NEVER,
+    FormatVersions,
     Outdated,
     Refusal,
     Retired,
@@ -37,8 +38,8 @@ class ReplicaState:
     # than 30 attributes.
     __slots__ = (
         "admit_chunk", "disk_lags", "halted", "id", "leader", "leader_connection_lost",
-        "leader_heard_at", "lossy_leader", "newest_version", "outbox", "promised_until", "retired",
-        "role", "round_trips", "settings", "term", "timer",
+        "leader_heard_at", "lossy_leader", "outbox", "promised_until", "retired", "role",
+        "round_trips", "settings", "term", "timer", "versions",
     )  # fmt: skip
 
     avoids_lossy_links = True  # whether a leader hands over because of them; see `degradation`
@@ -46,7 +47,7 @@ class ReplicaState:
     def __init__(self, id: ReplicaId, settings: RaftSettings, random: Random, version: int) -> None:
         self.id = id
         self.settings = settings
-        self.newest_version = version  # the newest format that this release handles
+        self.versions = FormatVersions(version, version)
         self.admit_chunk: Callable[[SnapshotChunk, float], bool] = _admit_any  # see the contract
         self.outbox: Outbox[Any] = Outbox()
         self.timer = self.new_timer(random)
@@ -205,9 +206,9 @@ class ReplicaState:
 
     def check_version(self, configuration: Configuration) -> None:
         """Halt if the group writes a format that only a newer release handles; see `changes`."""
-        if configuration.version > self.newest_version and not self.halted:
+        if configuration.version > self.versions.newest and not self.halted:
             self.halted = True
-            self.outbox.emit(Outdated(configuration.version, self.newest_version))
+            self.outbox.emit(Outdated(configuration.version, self.versions.newest))
 
     def retire(self, now: float, reason: str) -> None:
         """Never vote, campaign or acknowledge again under this identity."""

@@ -80,7 +80,12 @@ class Follower:
             state.commit_to(message.commit[0])
         promise_s, sync_s = state.promise_lease(now), state.outbox.sync_s(now)
         reply = HeartbeatReply(
-            state.term, message.round, promise_s, state.log.last_index, state.newest_version, sync_s
+            state.term,
+            message.round,
+            promise_s,
+            state.log.last_index,
+            state.versions.offered,
+            sync_s,
         )
         state.outbox.reply(sender, reply)
 

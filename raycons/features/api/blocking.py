@@ -284,6 +284,8 @@ def start(
         version: the version of that class; default: 0. Increase it whenever the code changes. All
             members then switch at the same call, and first run the optional method
             `__upgrade__(self, version)` with the old version. If it raises, nothing changes.
+            If the code has changed but the version has not, `start` raises BadArgument;
+            `connect` attaches without comparing.
         replicas: the number of members that hold the data. The default of 3 tolerates one failure,
             and 5 tolerates two.
         storage: with "disk", a write is acknowledged once a majority has it on disk. With "memory",

@@ -17,6 +17,7 @@ from raycons.runtime.cluster.ray_connection.shipping import worker_runtime_env
 from raycons.runtime.cluster.settings import settings_for_restore
 from raycons.runtime.cluster.supervision.initial_state import InitialState
 from raycons.runtime.member.storage.layout import LogBase
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT
 from raycons.runtime.state_machines.restored import SKIPPED_INDEXES
 
 POLL_S = 0.1  # between two reports of a restore's progress
@@ -47,6 +48,7 @@ async def restore_file(
         reader.close()
     settings = settings_for_restore(decode_settings(header.settings.encode()), chosen)
     base = LogBase(header.index + SKIPPED_INDEXES, header.term, header.time_us)
+    is_older = settings.state_machine and header.version < STAMPED_FORMAT
     name = name or header.cluster
     renamed = () if name == header.cluster else (name,)  # workers of earlier releases take no name
 
@@ -56,7 +58,7 @@ async def restore_file(
             lifecycle.restore(
                 name,
                 settings,
-                InitialState(source, base),
+                InitialState(source, base, has_older_object=is_older),
                 supervisor_class,
                 timeout_s=timeout_s,
                 machines=machines,

@@ -31,6 +31,7 @@ from raycons.runtime.cluster.objects import check_code_can_run
 from raycons.runtime.member.protocol import ReadLevel
 from raycons.runtime.objects.code.bundles import needs_format_9
 from raycons.runtime.objects.conditions import WHEN_MARK
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT
 from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
 from raycons.runtime.state_machines.kv.objects import (
     BY_NAME_FORMAT,
@@ -52,6 +53,7 @@ if TYPE_CHECKING:
 
 POLL_S = 0.1
 LOOK_S = 1.0  # without an answer, before asking the members why
+ADOPTION_S = 10.0
 MAX_EDITS = 8  # that an error names
 
 
@@ -82,7 +84,7 @@ class _Attachment:
         self._remote = remote_class(self._cluster.cluster_uuid)
 
     async def run(self, replace_archived_log: Callable[[], Awaitable[None]]) -> None:
-        found = await self._describe_unless_stuck()
+        found = await self._await_determinism(await self._describe_unless_stuck())
         info, installed = found.info or found.dormant, b""
         if info is None or info.version < self._definition.info.version:
             install = await self._operation(info)
@@ -94,7 +96,8 @@ class _Attachment:
             for line in (await self._submit(install)).splitlines():
                 _warn(f"after the upgrade to version {install.info.version}, {line}")
             installed = install.code
-            found = await self._describe()  # another program may have been faster
+            # Another program may have been faster.
+            found = await self._await_determinism(await self._describe())
         if found.dormant is not None:
             raise dormant_error(found)
         outcome = await self._drive(ask(Describe(with_code=True), self._timeout_s))
@@ -102,6 +105,22 @@ class _Attachment:
         if found.info is not None and found.code[0] != installed:
             _check_compatible(self._name, found.info, self._definition.info)
             await in_calling_thread(self._check_unedited, found.info, found.code)
+
+    async def _await_determinism(self, found: Description) -> Description:
+        """After an upgrade of raycons, wait a little until the object follows the newest rules."""
+        deadline = asyncio.get_running_loop().time() + min(self._timeout_s, ADOPTION_S)
+        while found.info is not None and not found.is_deterministic:
+            versions = [each.get("newest_version", 0) for each in (await self._statuses()).values()]
+            is_late = asyncio.get_running_loop().time() > deadline
+            if (
+                is_late
+                or {"snapshot", "lost"} & {*found.notices}
+                or min(versions, default=0) < STAMPED_FORMAT
+            ):
+                break
+            await asyncio.sleep(POLL_S)
+            found = await self._describe()
+        return found
 
     async def _discard_log(self, through: int) -> None:
         import ray
@@ -221,13 +240,20 @@ class _Attachment:
         """Returns the warnings."""
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         outcome = await self._client.submit(install, self._timeout_s)
-        while outcome.status in (Status.DEFERRED, Status.RESULT_LOST):
+        while outcome.status in (Status.DEFERRED, Status.RESULT_LOST, Status.BUSY):
             left_s = max(POLL_S, deadline - asyncio.get_running_loop().time())
+            if outcome.status is Status.BUSY:
+                if left_s <= POLL_S:
+                    raise Unavailable.timed_out(
+                        f"the members of cluster {self._name!r} are still replacing their copies "
+                        "of the object; nothing was changed: call start again with a longer timeout"
+                    )
+                await asyncio.sleep(LOOK_S)  # each attempt puts the code into the log
             try:
                 if outcome.status is Status.DEFERRED:
                     steps = ask(FetchResult(outcome.id), left_s)
                     outcome = await drive(steps, self._client, ReadLevel.LINEARIZABLE, left_s)
-                else:  # after a restart; it fails in the same way again, or does nothing
+                else:  # if it has run already, it fails in the same way again, or does nothing
                     outcome = await self._client.submit(install, left_s)
             except NotApplied as error:
                 raise OutcomeUnknown.timed_out(

@@ -180,12 +180,7 @@ class StateMachine(_Handle):
             remote.checked_request(given, self._timeout_s)
         )
         outcome = self._send(request)
-        if (
-            outcome.status
-            or outcome.text
-            or outcome.notices != remote.notices
-            or GLOBAL in outcome.value
-        ):
+        if outcome.status or outcome.notices != remote.notices or GLOBAL in outcome.value:
             return self._drive(self._finish(request, outcome, self._timeout_s, given))
         return pickle.loads(outcome.value)
 
@@ -276,12 +271,7 @@ class AsyncStateMachine(_Handle):
             if is_call:
                 raise failure_to_exception(outcome)
             outcome = range_result(outcome)[0]
-        if (
-            outcome.status
-            or outcome.text
-            or outcome.notices != remote.notices
-            or GLOBAL in outcome.value
-        ):
+        if outcome.status or outcome.notices != remote.notices or GLOBAL in outcome.value:
             steps = self._finish(request, outcome, self._timeout_s, given)
             return await drive(steps, client, self._level, timeout)
         return pickle.loads(outcome.value)

@@ -22,7 +22,12 @@ from raycons.errors import (
 )
 from raycons.runtime.objects.classes import MissingClass
 from raycons.runtime.objects.code.bundles import MemberClasses
-from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
+from raycons.runtime.objects.outcomes import (
+    CallerClasses,
+    encode_arguments,
+    plain_pickle,
+    result_of,
+)
 from raycons.runtime.state_machines.kv.objects import (
     BY_NAME,
     RETRIED,
@@ -88,7 +93,7 @@ class RemoteClass:
         self.conditions: Container[str] = ()  # the methods that have one
         self.properties: Container[str] = ()  # of the `kinds`
         self.notices = 0  # as in the outcomes, when there is nothing new to warn about
-        self._members = MemberClasses()
+        self._members, self._mark = MemberClasses(), b""  # the mark follows each pickle
         self._importable: set[str] = set()  # modules that a member has found
         self._copied: set[str] = set()  # packages of `pip install --target` that it has not
         self.table = CallerClasses()
@@ -100,6 +105,8 @@ class RemoteClass:
         None if it needs modules that members may lack; these are added to `unchecked`.
         """
         (method, arguments, keywords, max_bytes), members = call, self._members
+        if not keywords and (data := plain_pickle(arguments)) and len(data) <= max_bytes:
+            return self.kinds.get(method, Call)(method, data + self._mark)
         imports: set[str] = set()
         data = encode_arguments(method, arguments, members, imports)
         named = encode_arguments(method, keywords, members, imports) if keywords else b""
@@ -112,7 +119,7 @@ class RemoteClass:
             if unchecked is not None:
                 unchecked |= imports
             return None
-        return self.kinds.get(method, Call)(method, data + BY_NAME * members.by_name, named)
+        return self.kinds.get(method, Call)(method, data + self._mark, named)
 
     def checked_request(self, call: PlainCall, timeout_s: float) -> Steps:
         """As `request`, once a member has confirmed that it can import the modules.
@@ -202,8 +209,6 @@ class RemoteClass:
             outcome = yield request
         if is_waiting(outcome):
             raise ConditionIsFalse(request)
-        if outcome.text and not outcome.status:
-            self._warn_once(f"time in {method}", outcome.text)
         if outcome.status is Status.DEFERRED:
             outcome = yield from _afterwards(method, ask(FetchResult(outcome.id), timeout_s))
         if outcome.notices != self.notices:
@@ -242,19 +247,16 @@ class RemoteClass:
         self._members = MemberClasses(
             keys, description.by_name, (*description.copied, *self._copied)
         )
+        self._mark = BY_NAME * description.by_name
         if not description.notices:
             self.notices = outcome.notices
         return description
 
     def _warn(self, timeout_s: float) -> Steps:
         for topic, text in (yield from self.describe(timeout_s)).notices.items():
-            self._warn_once(topic, text, stacklevel=7)
-
-    def _warn_once(self, topic: str, text: str, stacklevel: int = 6) -> None:
-        """Once for each topic and version."""
-        if (key := (self.info.version if self.info else 0, topic)) not in self._warned:
-            self._warned.add(key)
-            warnings.warn(text, RuntimeWarning, stacklevel=stacklevel)
+            if (key := (self.info.version if self.info else 0, topic)) not in self._warned:
+                self._warned.add(key)  # once for each topic and version
+                warnings.warn(text, RuntimeWarning, stacklevel=6)
 
 
 def dormant_error(description: Description) -> PythonMismatch:

@@ -25,7 +25,7 @@ async def take_last_snapshot(members: MemberActors, timeout_s: float) -> None:
     copies = {each["id"]: each["state_machine"] for each in statuses if _has_copy(each)}
     last_call = max((each["last_call"] for each in copies.values()), default=0)
     has_timers = any(each["timers"] for each in copies.values())
-    waiting = [id for id, each in copies.items() if has_timers or each["saved_through"] < last_call]
+    waiting = [id for id, each in copies.items() if has_timers or _is_behind(each, last_call)]
     if not waiting:
         return
     patience_s = PATIENCE_S + 4 * max(each["snapshot_s"] for each in copies.values())
@@ -58,4 +58,11 @@ def _has_copy(status: Status) -> bool:
 
 def _is_saving(status: Status, last_call: int) -> bool:
     copy = status["state_machine"] if _has_copy(status) else None
-    return copy is not None and not copy["snapshot_problem"] and copy["saved_through"] < last_call
+    if copy is None or copy["snapshot_problem"] or copy["lost_fields"]:
+        return False
+    return _is_behind(copy, last_call)
+
+
+def _is_behind(copy: Status, last_call: int) -> bool:
+    """After a restart, members could not tell whose results the callers have got."""
+    return bool(copy["saved_through"] < last_call or copy.get("comparing"))

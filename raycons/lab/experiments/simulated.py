@@ -8,6 +8,8 @@ from random import Random
 from typing import Any
 
 import msgspec
+from msgspec import Raw
+from msgspec.msgpack import encode
 
 from raycons.charts.events import Event
 from raycons.consensus.configuration import Configuration, Duty
@@ -43,13 +45,17 @@ from raycons.lab.variants.runner import count_message
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.cluster.settings import ClusterSettings
 from raycons.runtime.cluster.supervision.creation import initial_configuration
+from raycons.runtime.member.clock import time_of_day
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.runtime.member.opening import bootstrap, key_value_limits, open_engine
+from raycons.runtime.member.process.object_upkeep import UPKEEP_S
 from raycons.runtime.member.protocol import Action, AddLearner, GetStatus
+from raycons.runtime.objects.process.host import Host
+from raycons.runtime.stamps import SEED_BYTES, make_stamp
 from raycons.runtime.state_machines.contract import Machine, State, newest_version
 from raycons.runtime.state_machines.kv.machine import KeyValueMachine
 from raycons.runtime.state_machines.kv.objects import AwaitCondition
-from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.state_machines.sessions import InternalCommand, SessionTable
 from raycons.runtime.transport.contract import Greeting
 from raycons.trace.pairing import merge_histories
 
@@ -72,6 +78,7 @@ class SimulatedBackend(SimulatedBase["_Member"]):
         self.monitor = SafetyMonitor(self.world)
         self.violations = self.monitor.violations
         self.reports = ObjectReports()
+        self.first_date_s = time_of_day()
         self.members |= {id: _Member(id, duty, self) for id, duty in spec.duties.items()}
         clients = [_Client(number, home, self) for number, home in enumerate(workload.locations)]
         self._traced_messages = traced_messages
@@ -207,8 +214,24 @@ class _Member(MemberProcess):
         limits = key_value_limits(self._scenario.member)
         if not self._backend.spec.settings.state_machine:
             return SessionTable(KeyValueMachine(state, limits), state)
-        self._object = ReportingMachine(state, limits)
+        host = Host()
+        vars(host).update(stamp=self.stamp)
+        self._object = ReportingMachine(state, limits, host=host)
+        self._world.after(UPKEEP_S, self._propose_finding, self._object)
         return self._object.with_sessions()
+
+    def _propose_finding(self, machine: ReportingMachine) -> None:
+        """A follower whose copy differs stops the object, as in `ObjectUpkeep`."""
+        if machine is not self._object or (engine := self.engine) is None:
+            return
+        if not self.paused and (finding := machine.comparison.unreported()) is not None:
+            self.run(partial(engine.propose, encode(InternalCommand(Raw(encode([finding]))))))
+        self._world.after(UPKEEP_S, self._propose_finding, machine)
+
+    def stamp(self) -> bytes:
+        """The date continues from the real one, which the object's constructor may have read."""
+        date_us = round((self._backend.first_date_s + self._world.now) * 1e6)
+        return make_stamp(date_us, self._seeds.randbytes(SEED_BYTES))
 
     def report(self) -> None:
         if self._object is not None:
@@ -227,6 +250,7 @@ class _Member(MemberProcess):
             now=self.now,
             make_replica=self._backend.spec.make_replica,
             version=self._scenario.version,
+            stamp=self.stamp,
         )
         if self._backend.spec.has_leader and self.duty.applies:
             engine.replica.drain = partial(self._drain, engine.replica.drain)

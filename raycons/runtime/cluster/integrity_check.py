@@ -103,7 +103,8 @@ async def compare_copies(
                     with contextlib.suppress(RayconsError):
                         said = (await inspect(id, timeout_s=REPLY_S))["state_machine"]
                         copy = msgspec.convert(said, ObjectStatus)
-                        copies[id] = copy if copy.compared_through >= first else None
+                        is_done = copy.compared_through >= first or copy.divergence
+                        copies[id] = copy if is_done else None
                 if all(copies.values()):
                     break
                 await asyncio.sleep(POLL_S)

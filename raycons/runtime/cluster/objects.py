@@ -25,6 +25,7 @@ class ObjectStatus(msgspec.Struct, frozen=True, kw_only=True):
     last_call: int = 0  # the id of the last call that it has applied; ids rise with the log
     compared_through: int = 0  # it was compared with another copy after all calls up to this id
     not_compared: tuple[str, ...] = ()  # fields that were compared only in part, or not at all
+    comparing: bool = False  # whether its last results are still being compared
     divergence: str = ""  # in what the copies differ
     snapshots: int = 0  # since its process started
     saving: bool = False  # whether it is taking or storing one now
@@ -35,7 +36,7 @@ class ObjectStatus(msgspec.Struct, frozen=True, kw_only=True):
     snapshot_peak_bytes: int = 0  # the memory of the forked process that took it
     snapshots_on_thread: str = ""  # why it does not fork, so that calls wait longer
     snapshot_problem: str = ""  # why the last attempt has failed
-    lost_fields: str = ""  # which fields the last snapshot would not restore
+    lost_fields: str = ""  # which fields a snapshot would not restore, so that it takes none
     saved_through: int = 0  # a new Python can load its stored snapshot, of the calls up to this id
     dormant: str = ""  # why it cannot run the stored code, and waits for an upgrade
     waiters: int = 0  # the calls that wait at this member for their conditions

@@ -84,7 +84,7 @@ from raycons.runtime.member.serving.streams import StateStreams
 from raycons.runtime.member.storage.layout import bootstrap, read_identity
 from raycons.runtime.member.storage.log_size import NeededLog
 from raycons.runtime.member.storage.snapshot_room import SnapshotRoom
-from raycons.runtime.state_machines.contract import VERSION, Machine, State
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT, VERSION, Machine, State
 from raycons.runtime.state_machines.null_machine import NullMachine
 from raycons.runtime.store.contract import Store
 from raycons.runtime.transport.contract import ClientId
@@ -118,11 +118,12 @@ class Engine:
         now: float,
         version: int = VERSION,
         make_replica: MakeReplica | None = None,
+        stamp: Callable[[], bytes] = bytes,
     ) -> None:
         """Open the group's replica in `store`, which `bootstrap` created.
 
         `version` is the newest format that this release can decode. `make_replica` replaces the
-        protocol's own replica in an experiment.
+        protocol's own replica in an experiment. `stamp` makes the `stamps` of entries.
 
         Raises StoreCorrupt if the records are inconsistent, and OutdatedRelease if the group uses a
         newer format.
@@ -146,6 +147,8 @@ class Engine:
         self.replica = (make_replica or protocol.replica)(
             self.identity.id, self._storage.start, raft, random, now, version
         )
+        if self._user_code is not None:  # until `ObjectUpkeep` has seen the stored code run
+            self.replica.versions.offered = min(version, STAMPED_FORMAT - 1)
 
         make_service: Callable[..., ClientService] = ClientService
         if duty == Duty.REPLICA:
@@ -191,6 +194,7 @@ class Engine:
             self.status,
             member,
         )
+        self._service.stamp, self._service.committed = stamp, (0, now)
         self._linger = Linger(self._service.in_flight, self._service.window, duty)
         self._watches = self._service.watches
         self._bounded = self._service.bounded
@@ -379,7 +383,7 @@ class Engine:
             self._read_pacer.resume(now)
         if requests.reads:
             self._ports.flush()  # send the leadership check, and prepare the answers meanwhile
-            self._service.prepare_reads()
+            self._service.prepare_reads(now)
         if now >= applier.write_out_at:
             applier.flush_chunk(now)
         if self._streams.in_use:
@@ -425,6 +429,7 @@ class Engine:
 
     def _apply(self, effect: Apply, now: float) -> None:
         self._applier.add(effect.entries, now)
+        self._service.committed = effect.entries[-1].time_us, now
         self._room.declined_bytes = 0  # the log has reached this member after all
 
     def _read_ready(self, effect: ReadReady, now: float) -> None:
@@ -452,6 +457,8 @@ class Engine:
         led_at = max(self.replica.leader_heard_at, self._service.led_until)
         self._roles.add(RoleChange(now, **fields), led_at)
         self._ports.event("role-changed", fields)
+        if self._user_code is not None:
+            self._user_code.note_role(effect.term, is_leader=effect.role == "leader")
         if effect.role == "leader":
             self._due_at = now + DUE_INTERVAL_S
         else:
@@ -556,7 +563,8 @@ class Engine:
         """Propose an expiry or a revocation, which must not overtake its holder's commands."""
         if self._linger.until < NEVER:
             self._propose_gathered(now)
-        return self.replica.propose(command, MACHINE, self.configuration.version, now)
+        version = self.replica.configuration.version
+        return self.replica.propose(self._service.stamped(command), MACHINE, version, now)
 
     def _revoke(self, command: bytes, now: float) -> None:
         """End the lease of a dead client, after its last commands."""

@@ -60,11 +60,12 @@ def open_engine(
     now: float,
     make_replica: MakeReplica | None = None,
     version: int = VERSION,
+    stamp: Callable[[], bytes] = bytes,
 ) -> GroupEngine:
     """Open the group's replica in `store`, which `bootstrap` created.
 
-    Only protocols with a log use `make_machine`, `raft`, `make_replica` and `version`, which is
-    the newest format of commands that the member accepts.
+    Only protocols with a log use `make_machine`, `raft`, `make_replica`, `stamp` and `version`,
+    which is the newest format of commands that the member accepts.
 
     Raises StoreCorrupt if the records are inconsistent, and OutdatedRelease if the group uses a
     newer format.
@@ -96,6 +97,7 @@ def open_engine(
         random=random,
         now=now,
         make_replica=make_replica,
+        stamp=stamp,
         version=version,
     )
 

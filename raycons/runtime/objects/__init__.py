@@ -19,6 +19,7 @@ A member's side:
 machine        the state machine: applies the log to this member's copy, and answers queries
 code/          the program's code, from `start` to a member
 running/       calls, queries, waiting callers and timers
+determinism/   makes the clock, random numbers, sets and globals the same on all members
 saving/        snapshots, and the comparison of the members' copies
 versions/      upgrades
 process/       what the machine needs from its process, and calls that harm that process

@@ -27,8 +27,9 @@ MAX_DELAY_S = 10**10
 def query[F: Callable[..., Any]](method: F) -> F:
     """Mark a method of a replicated class that only reads.
 
-    One member answers a query from its copy of the object, without writing to the log. A query must
-    not change any field, not even a cache. A property is a query without this mark.
+    One member answers a query from its copy of the object, without writing to the log. If a query
+    turns out to change the object, it goes through the log from then on. A property is a query
+    without this mark.
     """
     if isinstance(cast(object, method), property):
         return method
@@ -42,7 +43,7 @@ def query[F: Callable[..., Any]](method: F) -> F:
 class CurrentCall:
     """The call that a replicated object is running. Its values are the same on all members.
 
-    A query sees the index and the time of the last call or timer before it.
+    A query sees the index of the last call or timer before it, and the present time.
     """
 
     def __init__(self, id: int, time_us: int, seed: int) -> None:
@@ -78,28 +79,36 @@ class CurrentCall:
 
         Args:
             method: such as `self._expire`. It may be private, and its condition is skipped.
-            seconds: 0 or more, counted from `time`.
+            seconds: counted from `time`. A deadline that has passed is due at once.
             arguments: hashable values for the method.
 
         Raises:
-            BadArgument: one of these is not valid, or the object has a million timers.
+            BadArgument: one of these is not valid, or the object has a million timers. Or it should
+                replace a timer, but has a caller's argument that does not equal its own copy.
             Unsupported: this is a query.
         """
         context, timers = _with_timers()
-        timers.set(context.owner, method, context.time_us + delay_us(seconds), arguments)
+        given = context.given()
+        due_us = context.time_us + delay_us(seconds, may_be_past=given is not None)
+        timers.set(context.owner, method, due_us, arguments, given)
 
     def cancel_timer(self, method: Callable[..., object], *arguments: Hashable) -> None:
-        """Remove the timer with exactly this method and these arguments, if there is one."""
+        """Remove the timer with exactly this method and these arguments, if there is one.
+
+        Raises BadArgument for a caller's argument that does not equal its own copy.
+        """
         context, timers = _with_timers()
-        timers.cancel(context.owner, method, arguments)
+        timers.cancel(context.owner, method, arguments, context.given())
 
     def __repr__(self) -> str:
         return f"CurrentCall(index={self.index}, time={self._time_us / 1e6})"
 
 
-def delay_us(seconds: Any) -> int:
+def delay_us(seconds: Any, *, may_be_past: bool = False) -> int:
     """A user's delay in microseconds. Raises BadArgument."""
     number = seconds.total_seconds() if isinstance(seconds, timedelta) else real_number(seconds)
+    if may_be_past and number is not None and number < 0:
+        return 0
     if number is None or not 0 <= number <= MAX_DELAY_S:
         raise BadArgument(
             f"expected a number of seconds from 0 to {MAX_DELAY_S:,}, not {seconds!r}"
@@ -122,10 +131,12 @@ class CallContext:
 
     __slots__ = (
         "_limit",
+        "arguments",
         "call",
         "has_read_time",
         "id",
         "in_condition",
+        "is_deterministic",
         "owner",
         "seed",
         "time_us",
@@ -137,9 +148,14 @@ class CallContext:
         self.time_us = time_us
         self.seed = seed
         self.call: CurrentCall | None = None  # reset it for each call
-        self.has_read_time = self.in_condition = False
+        self.has_read_time = self.in_condition = self.is_deterministic = False
+        self.arguments: Any = ()  # of the running call, unless they are plain data
         self.owner: Any = None
         self.timers: Timers | None = None
+
+    def given(self) -> Any:
+        """What the caller has sent; None under the rules before format 10."""
+        return self.arguments if self.is_deterministic else None
 
     def allow_timers(self, owner: Any, timers: Timers | None) -> CallContext:
         """Let the next `with` block set timers for this object."""
@@ -150,9 +166,9 @@ class CallContext:
         self.call = None
         _running.context, self._limit = self, raise_limit()
 
-    def __exit__(self, *exception: object) -> None:
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
         _running.context = self.owner = self.timers = None
-        self.in_condition = False
+        self.in_condition, self.arguments = False, ()
         restore_limit(self._limit)
 
 
@@ -166,8 +182,7 @@ _running = _Running()
 def current_call() -> CurrentCall:
     """Return the call that this method of a replicated object is running.
 
-    Use its `time` and `random` instead of the modules with these names, whose results differ
-    between members. Raises RuntimeError outside such a method, including in `__init__`.
+    Raises RuntimeError outside such a method, including in `__init__`.
     """
     context = _running.context
     if context is None:

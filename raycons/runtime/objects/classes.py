@@ -34,6 +34,8 @@ class MissingClass(LookupError):
 class ClassTable:
     """The classes of some bundles, by their keys: "module:qualified name"."""
 
+    is_strict = False  # whether a stored value must keep its name; see `names`
+
     def __init__(self, bundles: Iterable[bytes] = ()) -> None:
         self.bundles: list[bytes] = []  # those that have added a class
         self.by_key: dict[str, type] = {}
@@ -48,10 +50,14 @@ class ClassTable:
         """Add the classes that the table lacks; returns the bundle's list."""
         before = len(self.by_key)
         check_pickle_version(bundle)
-        contents = self.loads(bundle)
+        contents = self.load_bundle(bundle)
         if len(self.by_key) > before or not self.bundles:
             self.bundles.append(bundle)
         return contents
+
+    def load_bundle(self, bundle: bytes) -> Any:
+        """The list in a bundle."""
+        return self.loads(bundle)
 
     def find(self, key: str) -> type | None:
         """The class with this key. One program may run a file that another one imports."""
@@ -82,6 +88,10 @@ class ClassTable:
     def lookup(self, key: str) -> Any:
         """The function or module with this key, or None."""
         return None
+
+    def namespace(self, key: str) -> dict[str, Any]:
+        """The global variables with this key; see `determinism.variables`."""
+        return {}
 
     def note_renamed(self, value: object, what: str) -> None:
         """An enum member or a record's class has taken the place of a name that is gone."""
@@ -145,6 +155,10 @@ def _defined_apart(key: str, bundle: bytes) -> type:
     if key not in current_table().aliases:
         current_table().distinct.add(key)
     return _defined(key, bundle)
+
+
+def _namespace(key: str) -> dict[str, Any]:
+    return current_table().namespace(key)
 
 
 def _skeleton(key: str, make: Callable[..., type], *arguments: Any) -> type:

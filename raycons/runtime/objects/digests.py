@@ -6,6 +6,8 @@ only.
 
 Objects of installed packages, except numpy's, may contain addresses and caches. Only their type
 counts, and the digest is then *partial*.
+
+Members of different releases compare digests, so a change of the method needs a new format.
 """
 
 import copyreg
@@ -13,12 +15,16 @@ import marshal
 import sys
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
+from copy import copy
+from functools import cached_property
+from inspect import getmembers_static
 from itertools import repeat
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 from zlib import crc32
 
 from raycons.runtime.objects.classes import COPIES
+from raycons.runtime.objects.determinism.substitutes import Substitute
 from raycons.runtime.serialization.origins import MAIN, is_user_file
 
 ATOMS = frozenset({int, float, str, bytes, bool, type(None), complex})
@@ -43,6 +49,17 @@ class FieldDigests(NamedTuple):
 def digest_of(value: Any) -> int:
     """The digest of a value; 0 if it has none."""
     return _Digester().digest(value)
+
+
+def uncached_digest(value: Any) -> int:
+    """As `digest_of`, as if no `cached_property` had been read."""
+    return _UncachedDigester().digest(value)
+
+
+def complete_digest(value: Any) -> int:
+    """As `digest_of`, but also 0 if the digest is partial."""
+    digest = (digester := _Digester()).digest(value)
+    return 0 if digester.is_partial else digest
 
 
 def content_digest(value: Any, owner: Any = None) -> int:
@@ -151,7 +168,7 @@ class _Digester:
     def _reader_for(self, kind: type) -> Callable[[Any], _Node]:
         label = crc32(kind.__name__.encode())
         numpy = sys.modules.get("numpy")
-        if issubclass(kind, type | FunctionType | BuiltinFunctionType | ModuleType):
+        if issubclass(kind, type | FunctionType | BuiltinFunctionType | ModuleType | Substitute):
             return lambda value: (6, [value.__name__], _ORDERED)
         if numpy is not None and kind is numpy.ndarray:
             return lambda value: (label, _array_parts(value), _ORDERED)
@@ -163,6 +180,22 @@ class _Digester:
         if _pickles_its_dict(kind):
             return lambda value: (label, [*vars(value), *vars(value).values()], _PAIRS)
         return lambda value: (label, _reduced(value)[1:], _ORDERED)
+
+
+class _UncachedDigester(_Digester):
+    def _reader_for(self, kind: type) -> Callable[[Any], _Node]:
+        read = super()._reader_for(kind)
+        cached = {
+            name for name, _ in getmembers_static(kind, lambda it: type(it) is cached_property)
+        }
+
+        def read_copy(value: Any) -> _Node:
+            fields = vars(value := copy(value))
+            for name in cached & fields.keys():
+                del fields[name]
+            return read(value)
+
+        return read_copy if cached and _pickles_its_dict(kind) else read
 
 
 def _combine(node: _Node, digest: Callable[[Any], int]) -> int:

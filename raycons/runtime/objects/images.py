@@ -1,15 +1,14 @@
 """A copy of the object as bytes, and the fields that it loses on the way.
 
-Some classes of libraries, such as `Counter`, don't pickle the attributes of a subclass. An image
-adds these where it safely can. For the others, it lists some of the objects, so that the restored
-ones can be compared with the live ones. A class with its own `__getstate__` or `__setstate__` is
-trusted, because it may drop a cache on purpose.
+Some classes of libraries, such as `Counter` and numpy's arrays, don't pickle the attributes of a
+subclass. An image adds these where it can. For the others, it lists some of the objects, so that
+the restored ones can be compared with the live ones. A class with its own `__getstate__` or
+`__setstate__` is trusted, because it may drop a cache on purpose.
 """
 
 import contextlib
 import copyreg
 import io
-import pickle
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -21,19 +20,22 @@ from typing import Any, NamedTuple, Protocol
 import msgspec
 
 from raycons.config import MIB
-from raycons.runtime.objects import names
+from raycons.runtime.objects import classes, names
 from raycons.runtime.objects.classes import ClassTable, key_of
 from raycons.runtime.objects.code.member_code import ClassAttribute, MemberCode
+from raycons.runtime.objects.code.unpickling import Replace, unpickle
+from raycons.runtime.objects.determinism.sources import StoredSources
+from raycons.runtime.objects.determinism.variables import MAKE_FUNCTION, Variables, is_variable
 from raycons.runtime.objects.digests import ATOMS, content_digest, fields_of
 from raycons.runtime.objects.running.timers import Stored
-from raycons.runtime.serialization import iterators
+from raycons.runtime.objects.saving.threads import is_array, is_mapped
 from raycons.runtime.serialization.round_trip import innermost_failing
+from raycons.runtime.serialization.type_hints import is_definition
 from raycons.runtime.state_machines.kv.objects import ClassInfo
 from raycons.runtime.user_code.by_value import PROTOCOL
 from raycons.runtime.user_code.program import package_of
 
 MAX_SNAPSHOT_BYTES = 256 * MIB
-MAKE_FUNCTION = "_make_function"  # of cloudpickle
 MAX_SAMPLES = 20  # objects of each class that are compared
 
 Naming = Callable[[Any], tuple[str, int] | None]  # a function's key, and its depth in decorators
@@ -54,6 +56,8 @@ class Image(msgspec.Struct, frozen=True, array_like=True):
     classes: tuple[str, ...] = ()  # the keys in the table
     names: tuple[str, ...] = ()  # of the functions, modules and classes that `data` refers to
     parameters: tuple[str, ...] = ()  # see `Instance.parameters`
+    sources: StoredSources | None = None  # if the code is deterministic
+    orders_sets: bool = False  # the code was not deterministic yet, so `data` has builtin sets
 
 
 class Contents(NamedTuple):
@@ -66,6 +70,7 @@ class Contents(NamedTuple):
     decimal: Any = None  # the context
     timers: Iterable[Stored] = ()
     samples: Iterable[Any] = ()
+    seeded: Mapping[str, Any] = {}  # see `Sources`; from format 10 on
 
 
 class Dump(NamedTuple):
@@ -75,6 +80,7 @@ class Dump(NamedTuple):
     names: frozenset[str] = frozenset()
     samples: list[dict[str, int]] = []  # noqa: RUF012  the digests of attributes that may be lost
     lost: tuple[str, ...] = ()  # class attributes that it has left out
+    is_mapped: bool = False  # whether it has read an array from mapped memory
 
 
 class Names(Protocol):
@@ -98,19 +104,31 @@ def dump(
     naming: Naming | None = None,
     *,
     whole: bool = False,
+    is_complete: bool = False,
 ) -> Dump:
-    """Pickle the object by name; `whole` lifts the limit on its size. Raises SnapshotError."""
-    changed, deleted = code.changed_attributes()
+    """Pickle the object by name; `whole` lifts the limit on its size. Raises SnapshotError.
+
+    `is_complete` adds what format 10 stores, as it is for deterministic code anyway.
+    """
+    is_complete |= code.is_deterministic
+    with code.running(only_reads=True):
+        changed, deleted = code.changed_attributes(with_variables=is_complete)
+    seeded = () if code.sources is None else (code.sources.seeded,)
 
     def attempt(attributes: dict[ClassAttribute, Any], *, completes: bool) -> Dump:
         file = _Buffer(whole)
         pickler = ImagePickler(file, code, naming, value, completes=completes)
-        doubtful = code.doubtful(attributes)
-        pickler.dump((value, attributes, deleted, doubtful, code.decimal, timers, pickler.samples))
-        left_out = [_label(code, at) for at in changed if at not in attributes]
-        return Dump(file.getvalue(), frozenset(pickler.names), pickler.digests, tuple(left_out))
+        pickler.adds_attributes = is_complete
+        pickler.variables = code.variables if is_complete and naming is None else None
+        head = value, attributes, deleted, code.doubtful(attributes), code.decimal, timers
+        pickler.dump((*head, pickler.samples, *seeded))
+        left_out = [
+            code.label(at) for at in changed if not (at in attributes or is_variable(at[0]))
+        ]
+        found = frozenset(pickler.names), pickler.digests, tuple(left_out), pickler.is_mapped
+        return Dump(file.getvalue(), *found)
 
-    with code.running(), _naming_failure(value, code):
+    with code.running(only_reads=True), _naming_failure(value, code):
         try:
             return attempt(changed, completes=True)
         except SnapshotError, MemoryError:
@@ -121,29 +139,20 @@ def dump(
             return attempt(kept, completes=False)
 
 
-def dump_as_released(value: Any, code: MemberCode, classes: Iterable[str]) -> Dump:
-    """Pickle the object as 0.9.0 does, whose copy began with these classes."""
+def dump_as_released(value: Any, code: MemberCode, keys: Iterable[str]) -> Dump:
+    """Pickle the object as 0.9.0 does, whose copy began with the classes of these keys."""
     file = _Buffer(whole=False)
     with _naming_failure(value, code):
         pickler = names.ValuePickler(file, code.is_copy, code.keys.get, by_name=False)
-        pickler.dump((value, code.changed_data(classes)))
+        pickler.dump((value, code.changed_data(keys)))
     return Dump(file.getvalue())
 
 
 def load(
-    data: bytes, table: ClassTable, replace: Callable[[str, str], Any] | None = None
+    data: bytes, table: ClassTable, replace: Replace | None = None, *, orders_sets: bool = False
 ) -> Contents:
-    """Load an image's data. `replace` returns what to use instead of a global, or None."""
-
-    class Unpickler(pickle.Unpickler):
-        def find_class(self, module: str, name: str) -> Any:
-            return (replace and replace(module, name)) or super().find_class(module, name)
-
-    unpickler = Unpickler(_Reader(data))
-    with table.reading():
-        if iterators.may_contain_iterator(data):
-            return Contents(*iterators.loads(data, unpickler.find_class))
-        return Contents(*unpickler.load())
+    """Load an image's data; see `unpickle`."""
+    return Contents(*unpickle(data, table, replace, orders_sets=orders_sets))
 
 
 def lost_fields(dumped: Dump, restored: Contents) -> tuple[str, ...]:
@@ -169,6 +178,9 @@ class ImagePickler(names.ValuePickler):
         self.names: set[str] = set()
         self.samples: list[Any] = []
         self.digests: list[dict[str, int]] = []
+        self.is_mapped = False  # see `Dump`
+        self.adds_attributes = False  # also to the classes of installed packages
+        self.variables: Variables | None = None  # which the reader has, too
         self._code, self._root, self._completes = code, root, completes
         self._naming = naming or self._own_name
         self._sampled: Counter[type] = Counter()
@@ -183,6 +195,8 @@ class ImagePickler(names.ValuePickler):
             self.names.add(key_of(part))
             return names._imported, (key_of(part),)
         reduced = super().reduce_code(part)
+        if self.variables is not None and type(part) is FunctionType and is_definition(reduced):
+            reduced = _with_shared_globals(reduced, self.variables.key_of(part.__globals__))
         key = self._code.keys.get(part) if is_class else names.name_of(part)
         if key is not None and reduced is not NotImplemented and (is_class or len(reduced) > 2):
             self.names.add(key)
@@ -201,6 +215,17 @@ class ImagePickler(names.ValuePickler):
 
     def reducer_for(self, part: Any) -> Callable[[Any], Any] | None:
         """See CodePickler."""
+        reduce = self._reducer_for(part)
+        if not is_array(part):
+            return reduce
+
+        def reduce_array(array: Any) -> Any:
+            self.is_mapped = self.is_mapped or is_mapped(array)
+            return NotImplemented if reduce is None else reduce(array)
+
+        return reduce_array
+
+    def _reducer_for(self, part: Any) -> Callable[[Any], Any] | None:
         usual, kind = super().reducer_for(part), type(part)
         own = [
             each for each in kind.__mro__ if each in self._code.keys or self._code.is_imported(each)
@@ -214,6 +239,10 @@ class ImagePickler(names.ValuePickler):
         is_standard = author not in own and package_of(author.__module__) in sys.stdlib_module_names
         # The attributes that a library keeps for itself may differ in an equal object.
         mentioned = {name for each in own for name in _attributes_in(each)}
+        private = {name for it in kind.__mro__ if it not in own for name in _attributes_in(it)}
+        private -= mentioned
+        # In an upgrade, the program's own `__reduce__` decides what the new version keeps.
+        adds = self.adds_attributes and (author not in own or self.variables is not None)
 
         def reduce(value: Any) -> Any:
             reduced = value.__reduce_ex__(PROTOCOL)
@@ -222,7 +251,26 @@ class ImagePickler(names.ValuePickler):
             make, arguments, state, items, pairs = (*reduced, None, None, None)[:5]
             if state is None and is_standard and self._completes:
                 return make, arguments, vars(value), items, pairs, _set_attributes
-            self._sample(value, mentioned, state if type(state) is dict else {})
+            pickled = state if type(state) is dict else {}
+            if adds and self._completes and len(reduced) < 6:
+                added = {
+                    name: field
+                    for name, field in vars(value).items()
+                    if name not in private
+                    and pickled.get(name, pickled) is not field
+                    and (type(field) in ATOMS or content_digest(field, self._root))
+                }
+                pickled = pickled | added
+                if added:
+                    reduced = (
+                        make,
+                        arguments,
+                        (state, added),
+                        items,
+                        pairs,
+                        _set_state_and_attributes,
+                    )
+            self._sample(value, vars(value).keys() - private if adds else mentioned, pickled)
             return reduced
 
         return reduce
@@ -250,8 +298,39 @@ def _attributes_in(kind: type) -> Iterator[str]:
                 yield from function.__code__.co_names
 
 
+def _with_shared_globals(reduced: Any, key: str | None) -> Any:
+    """Let a stored lambda or closure use the variables of its module, instead of copies."""
+    make, arguments, state, *rest = reduced
+    if key is None or getattr(make, "__name__", "") != MAKE_FUNCTION:
+        return reduced
+    code, _, *others = arguments
+    return make, (code, _Namespace(key), *others), (state[0], state[1] | {"__globals__": {}}), *rest
+
+
+class _Namespace:
+    def __init__(self, key: str) -> None:
+        self.key = key
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return classes._namespace, (self.key,)
+
+
+# Stored pickles have the names of the next two functions.
+
+
 def _set_attributes(value: Any, attributes: dict[str, Any]) -> None:
-    """Stored pickles have the name of this function."""
+    vars(value).update(attributes)
+
+
+def _set_state_and_attributes(value: Any, parts: tuple[Any, dict[str, Any]]) -> None:
+    state, attributes = parts
+    if state is not None and hasattr(value, "__setstate__"):
+        value.__setstate__(state)
+    elif state is not None:
+        fields, slots = state if type(state) is tuple else (state, {})
+        vars(value).update(fields or {})
+        for name, field in slots.items():
+            setattr(value, name, field)
     vars(value).update(attributes)
 
 
@@ -265,12 +344,8 @@ def _naming_failure(value: Any, code: MemberCode) -> Iterator[None]:
         part, fails = failing_part(value, code.dumps), failing(code.dumps)
         if not fails(value):
             changed = code.changed_data(code.by_key).items()
-            part = next((_label(code, at) for at, it in changed if fails(it)), part)
+            part = next((code.label(at) for at, it in changed if fails(it)), part)
         raise SnapshotError(f"{part} cannot be pickled: {error}") from error
-
-
-def _label(code: MemberCode, attribute: ClassAttribute) -> str:
-    return f"{code.by_key[attribute[0]].__name__}.{attribute[1]}"
 
 
 def failing_part(value: Any, attempt: Callable[[Any], object]) -> str:
@@ -318,10 +393,3 @@ class _Buffer(io.BytesIO):
         if not self._whole and self.tell() > MAX_SNAPSHOT_BYTES:
             raise SnapshotError(f"the object is larger than {MAX_SNAPSHOT_BYTES // MIB} MiB")
         return super().write(data)
-
-
-class _Reader(io.BytesIO):
-    """As `_Buffer`, for loading."""
-
-    def read(self, size: int | None = -1, /) -> bytes:
-        return super().read(size)

@@ -1,52 +1,30 @@
 """The state machine of a cluster with a user's object: keys and locks as usual, and the object.
 
-The journal gets each operation before the object does. `load` restores the last snapshot and
-replays the journal, so every call runs with the version of the code that first applied it.
+The journal gets each operation before the object does, so `load` can rebuild the object from the
+last snapshot and the journal. This file connects the member to the parts in `running`.
 
-A member that cannot run the stored code, as under a new Python, keeps the snapshot as it is: the
-object is *dormant* until an upgrade brings new code. It fails if there is a call to apply instead.
-
-An upgrade runs on a thread, like a replay, so that the member keeps sending heartbeats. Later
-entries wait for it. If it takes long, its caller fetches the outcome afterwards.
-
-Results and snapshots may differ between members, even in size. So neither has any effect on the
-rest of the state, or on which operations of a command are carried out.
+An upgrade runs on a thread, like a replay. Later entries wait for it. If it takes long, its caller
+fetches the outcome afterwards.
 """
 
 import math
-from collections import deque
-from collections.abc import Callable, Iterable, Sequence
-from functools import partial
-from threading import get_ident
+from collections.abc import Callable, Sequence
 from typing import Any, cast
-from zlib import crc32
 
 import msgspec
 from msgspec.structs import replace
 
-from raycons.errors import Refused
-from raycons.runtime.objects.calls import CallContext
-from raycons.runtime.objects.images import Image
-from raycons.runtime.objects.process.host import FINISHED, RUNNING, Host
-from raycons.runtime.objects.process.isolated_queries import (
-    ANSWER_BYTES,
-    IsolatedQueries,
-    Outcomes,
-    Risky,
-)
-from raycons.runtime.objects.process.skips import Skips
-from raycons.runtime.objects.running.instance import HOST_FAULTS, NONE, Instance, raised
-from raycons.runtime.objects.running.large_results import LargeResults
-from raycons.runtime.objects.running.timer_schedule import SOON_US, TimerSchedule, old_time_warning
+from raycons.runtime.objects.process.host import FINISHED, Host
+from raycons.runtime.objects.running.instance import NONE, Instance
+from raycons.runtime.objects.running.lifecycle import READY, Lifecycle, Phase
+from raycons.runtime.objects.running.local_copy import LocalCopy
+from raycons.runtime.objects.running.queries import Queries
+from raycons.runtime.objects.running.timer_schedule import SOON_US
 from raycons.runtime.objects.running.timers import Timers
 from raycons.runtime.objects.running.waiters import TOO_MANY, Waiters
-from raycons.runtime.objects.saving.checkpoints import Checkpoints
-from raycons.runtime.objects.saving.snapshots import INTERVAL_S, Snapshot
-from raycons.runtime.objects.saving.threads import is_bound_to_thread
-from raycons.runtime.objects.versions.dormancy import Dormant, cannot_replay, mismatch_of
-from raycons.runtime.objects.versions.examination import describe_copy, examine
-from raycons.runtime.objects.versions.upgrades import upgrade
+from raycons.runtime.objects.saving.snapshots import INTERVAL_S
 from raycons.runtime.state_machines.contract import (
+    STAMPED_FORMAT,
     Command,
     Notify,
     Readiness,
@@ -55,31 +33,18 @@ from raycons.runtime.state_machines.contract import (
     UserCode,
 )
 from raycons.runtime.state_machines.journal import CHANGES, JournalingMachine, Record
-from raycons.runtime.state_machines.kv.commands import Range
 from raycons.runtime.state_machines.kv.decoding import MALFORMED, MAX_PER_STEP
-from raycons.runtime.state_machines.kv.etcd.messages import EtcdRange
+from raycons.runtime.state_machines.kv.formats import AnyOperation
 from raycons.runtime.state_machines.kv.objects import (
-    BY_NAME_FORMAT,
-    RETRIED,
-    WAITING,
     AwaitCondition,
     Call,
     CallOutcome,
     Checkpoint,
-    Describe,
-    Digests,
-    Divergence,
-    Examine,
-    Fetched,
-    FetchResult,
+    CopyPart,
     Install,
     LastCheckpoint,
-    ObjectOperation,
-    ObjectQuery,
-    Query,
     RunTimer,
     Status,
-    TryInstall,
 )
 from raycons.runtime.state_machines.kv.queues.messages import FireTimers
 from raycons.runtime.state_machines.kv.settings import KeyValueSettings
@@ -87,12 +52,11 @@ from raycons.runtime.state_machines.kv.settings import KeyValueSettings
 SLOW_S = 0.1  # calls that take longer end the turn, and the status names them
 SLOW_SHOWN_S = 600.0  # for this long
 OVERDUE = 4  # a follower asks for a checkpoint after this many of its own intervals
+UNRECORDED_US = 1_000_000  # how far the time that a query has read may be ahead of the log
 
 Observer = Callable[[Record, list[CallOutcome]], None]
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_snapshot = msgspec.msgpack.Decoder(Snapshot).decode
-_decode_queries = msgspec.msgpack.Decoder(tuple[Range | EtcdRange | ObjectQuery, ...]).decode
 _decode_wait = msgspec.msgpack.Decoder(tuple[AwaitCondition]).decode
 _decode_results = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
@@ -120,52 +84,29 @@ class ObjectMachine(JournalingMachine):
         observer: Observer | None = None,
     ) -> None:
         super().__init__(state, settings, may_delete)
-        self._host = host or Host()
-        self.checkpoints = Checkpoints(self._journal, self._host, interval_s)
-        self.comparison, self.snapshots = self.checkpoints.comparison, self.checkpoints.schedule
+        self._host = host = host or Host()
+        self.copy = copy = LocalCopy(self._journal, host, interval_s)
+        self.lifecycle = Lifecycle(copy, self._journal, host)
+        self.queries = Queries(self, copy, self.lifecycle, self._may_answer, host)
+        self.checkpoints, self.comparison = copy.checkpoints, copy.comparison
+        self.snapshots = copy.checkpoints.schedule
         self._observer = observer
-        self._large = LargeResults(self._host)
-        self._skips = Skips(self._host)
-        self._isolated = IsolatedQueries(self._host, self._answer_if_restored, self._refuse)
-        self._waiters = Waiters(self._host)
-        self._timers = TimerSchedule(self._host)
-        self._time_us, self._time_at = 0, 0.0  # of the last entry, and when it was applied
+        self._waiters = Waiters(host, self.queries.rebuild)
+        self.group_format = 0  # of the commands that the leader proposes, as far as it is known
+        self._time_us = self._term = 0  # of the last entry
         self._slow = "", 0.0, 0.0  # the slowest recent methods, their duration, and when they ended
-        self._ends_turn = False
-        self._notices: dict[str, str] = {}
-        self._notices_sum = 0
-        self._is_replaying = False  # on the host's thread, which alone may use the copy meanwhile
-        self._upgrading = 0  # the id of the upgrade on that thread
-        self._stored: tuple[bytes, list[Record]] | None = None  # loaded, but not restored yet
-        self._failure: BaseException | None = None
-        self._replayed_on: int | None = None  # the thread that has just worked on the copy
-        self._needs_own_thread = False  # see `threads`
-        self._reset()
+        self._ends_turn = self._is_leader = False
 
-    def _reset(self) -> None:
-        self.instance: Instance | None = None
-        self.dormant: Dormant | None = None
-        self.changed = 0  # the id of the latest call or installation
-        self._backlog: deque[Record] = deque()  # of the journal, to replay
-        self.checkpoints.reset()
-
-    # --- restoring --------------------------------------------------------------------------------
+    @property
+    def instance(self) -> Instance | None:
+        """That of the copy."""
+        return self.copy.instance
 
     def load(self) -> None:
         """See Machine. The host may take a while to restore the copy; see `is_ready`."""
         super().load()
-        self._time_at = self._host.now()
-        self._load_journal()
-        self._is_restored()
-
-    def _load_journal(self) -> None:
-        self._stored = self._journal.load()
-        self._skips.load(self._stored[1])
-
-    @property
-    def is_replaying(self) -> bool:
-        """Whether a thread is restoring or upgrading the copy."""
-        return self._is_replaying
+        self.lifecycle.load()
+        self.lifecycle.advance()
 
     def readiness(self) -> Readiness:
         """See Machine."""
@@ -175,276 +116,115 @@ class ObjectMachine(JournalingMachine):
         """See Machine."""
         return self
 
+    def note_role(self, term: int, *, is_leader: bool) -> None:
+        """See UserCode."""
+        self._is_leader = is_leader
+        self.copy.timers.note_term(term)
+
     def is_ready(self, index: int) -> bool:
         """Whether the copy is free for this entry, and the member has not stopped at it."""
         job = self.snapshots.job
-        if self._ends_turn or not self._is_restored() or (job is not None and job.is_reading):
+        if self._ends_turn or (job is not None and job.is_reading) or not self._may_answer():
             self._ends_turn = False
             return False
-        return not self._skips.stops_in(index * MAX_PER_STEP)
+        return not self.copy.skips.stops_in(index * MAX_PER_STEP)
 
-    def _is_restored(self) -> bool:
-        """Whether the copy includes the whole journal. If not, have the host work on it."""
-        if self._host.is_joining:
-            return False
-        if not self._is_replaying and self._failure is None:
-            if self._replayed_on is not None:
-                self._check_thread()
-            if self._stored is not None:
-                (snapshot, records), self._stored = self._stored, None
-                if self.instance is not None:
-                    self._host.note_garbage()
-                self._reset()
-                self._backlog += records
-                self._start_replay(snapshot)
-            elif self._backlog and not self._stops_at(self._backlog[0]):
-                self._start_replay(b"")
-        if self._failure is not None:
-            raise self._failure
-        if self._replayed_on is not None and not self._is_replaying:
-            return self._is_restored()
-        return not (self._is_replaying or self._backlog)
+    def _may_answer(self) -> bool:
+        """A new leader must first know whether its copy agrees with what the old one has logged."""
+        if self.snapshots.job is None or not self._is_leader:
+            return self.lifecycle.advance()
+        if self.lifecycle.advance() and self.checkpoints.is_comparing:
+            self._collect()
+        return self.lifecycle.phase is READY and not self.checkpoints.is_comparing
 
-    def _check_thread(self) -> None:
-        """Restore the copy again, on this thread, if only the other thread could use it."""
-        thread, self._replayed_on = self._replayed_on, None
-        if thread != get_ident() and self.instance and is_bound_to_thread(self.instance.value):
-            self._needs_own_thread = True
-            self._load_journal()
-
-    def _start_replay(self, snapshot: bytes) -> None:
-        self._is_replaying = True
-        if self._needs_own_thread:
-            self._replay(snapshot)
-        else:
-            self._host.start(partial(self._replay, snapshot))
-
-    def _replay(self, data: bytes) -> None:
-        try:
-            if data:
-                with self._host.copying():
-                    self._restore(_decode_snapshot(data))
-                self.snapshots.size_bytes = len(data)
-            while self._backlog and not self._stops_at(self._backlog[0]):
-                self._execute(self._backlog.popleft(), 0)
-            self._update_notices()
-        except BaseException as error:  # noqa: BLE001  `_is_restored` raises it
-            self._failure = error
-        self._replayed_on = get_ident()
-        self._is_replaying = False
-
-    def _restore(self, snapshot: Snapshot) -> None:
-        image = snapshot.image
-        if (mismatch := mismatch_of(image.bundles[0])) is None:
-            self.instance, _ = Instance.restore(image, self._host)
-        elif image.data_by_name:
-            self.dormant = Dormant(image, mismatch)
-        else:
-            raise cannot_replay(mismatch, image.bundles[0])
-        self.checkpoints.latest, self.changed = snapshot.checkpoint, image.id
-        self.checkpoints.saved = snapshot.checkpoint if image.data_by_name else 0
-        self.checkpoints.by_name |= image.data_by_name
-        self.comparison.reset(snapshot.divergence)
-
-    def _stops_at(self, record: Record) -> bool:
-        return self._skips.stops_in(record.id, len(record.operations))
-
-    def look_ahead(self, later: Iterable[ObjectOperation]) -> bool:
-        """Search the committed operations that this member has not applied; see `Skips`."""
-        if self._is_replaying or self._stored is not None:
-            return self._skips.look_ahead(later, 0)
-        operations = [*(record.operations[0] for record in self._backlog), *later]
-        return self._skips.look_ahead(operations, max(self.changed, self.checkpoints.latest))
+    def _collect(self) -> None:
+        self.copy.collect()
+        if queries := self.checkpoints.take_writing_queries():
+            self.queries.rebuild(queries)
 
     # --- the log ----------------------------------------------------------------------------------
 
     def apply(self, command: Command, tell: Notify | None = None) -> bytes:
         """See KeyValueMachine. A part of a finished snapshot joins this command's changes."""
-        self._large.begin_answer()
-        self._note_format(command.version)
-        self._time_us, self._time_at = command.time_us, self._host.now()
+        self.copy.large_results.begin_answer()
+        if command.version > self.group_format:
+            self.group_format = command.version
+        if not self.checkpoints.by_name:
+            self.copy.note_format(command.version)
+        self._time_us, self._term = command.time_us, command.term
         answer = super().apply(command, tell)
-        if self.snapshots.job is not None and not self._is_replaying:
+        if self.snapshots.job is not None and self.lifecycle.phase is READY:
             self._collect()
-        if self.checkpoints.has_steps and not self._is_replaying:
+        if self.checkpoints.has_steps and self.lifecycle.phase is READY:
             self.checkpoints.store()
         return answer
 
-    def _note_format(self, format: int) -> None:
-        if format >= BY_NAME_FORMAT and not self.checkpoints.by_name:
-            self.checkpoints.by_name = True
-            self._update_notices()
-
     def _apply_record(self, record: Record) -> list[Any]:
-        if self._upgrading:  # in the same entry, which is rare
-            self._host.wait(lambda: not self._is_replaying)
-            self._is_restored()
-        if self._skips.unrecorded:
-            record = self._skips.recorded_in(record)
+        if self.lifecycle.phase is not READY:  # after an upgrade in the same entry, which is rare
+            self.lifecycle.wait()
+        if self.copy.skips.unrecorded:
+            record = self.copy.skips.recorded_in(record)
         return super()._apply_record(record)
 
     def _run(self, record: Record, revision: int) -> list[CallOutcome]:
-        job = self.snapshots.job
-        if job is not None and job.is_reading and isinstance(record.operations[0], CHANGES):
+        copy, job, first = self.copy, self.snapshots.job, record.operations[0]
+        if job is not None and job.is_reading and isinstance(first, CHANGES):
             # A client's checkpoint can share its entry with later calls, so `is_ready` is too late.
             self._host.wait(lambda: not job.is_reading)
         began = self._host.now()
-        if isinstance(record.operations[0], Install) and self._upgrades_on_thread():
-            outcomes = [self._start_upgrade(record, revision)]
+        if type(first) is not Call and self._replaces_copy(first):
+            outcomes = [self._replace_copy(record, revision)]
         else:
-            outcomes = self._execute(record, revision)
+            outcomes = copy.execute(record, revision, is_replay=False)
         if (took_s := self._host.now() - began) > SLOW_S:
-            self._ends_turn = True
-            names = sorted({each.method for each in record.operations if type(each) is Call})
-            _, slow_s, slow_at = self._slow
-            if names and (took_s >= slow_s or began > slow_at + SLOW_SHOWN_S):
-                self._slow = ", ".join(names), took_s, began + took_s
-        if self._waiters.in_use and type(record.operations[0]) is Call:
+            self._note_slow(record, began, took_s)
+        if type(first) is LastCheckpoint:
+            copy.timers.hold(self._term)
+        if self._waiters.in_use and type(first) is Call:
             self._waiters.note_calls(cast(list[Call], record.operations), outcomes)
-        elif self._waiters.in_use and type(record.operations[0]) is RunTimer:
+        elif self._waiters.in_use and type(first) is RunTimer:
             self._waiters.note_change()
         if self._observer is not None:
             self._observer(record, outcomes)
-        return outcomes if self._upgrading else self._large.fit(outcomes)
+        return copy.large_results.fit(outcomes) if self.lifecycle.phase is READY else outcomes
 
-    def _upgrades_on_thread(self) -> bool:
-        if self.instance is None:
-            return self.dormant is not None
-        return not (self._needs_own_thread or is_bound_to_thread(self.instance.value))
+    def _replaces_copy(self, operation: AnyOperation) -> bool:
+        if isinstance(operation, Install):
+            return bool(self.copy.instance or self.copy.dormant)
+        return type(operation) is CopyPart and operation.is_last
 
-    def _start_upgrade(self, record: Record, revision: int) -> CallOutcome:
+    def _replace_copy(self, record: Record, revision: int) -> CallOutcome:
         def work() -> None:
-            try:
-                with self._host.copying():
-                    [outcome] = self._execute(record, revision)
-                self._large.keep(replace(outcome, value=outcome.value or NONE))
-            except BaseException as error:  # noqa: BLE001  `_is_restored` raises it
-                self._failure = error
-            self._replayed_on, self._upgrading = get_ident(), 0
-            self._is_replaying = False
+            [outcome] = self.copy.execute(record, revision, is_replay=False)
+            results.keep(replace(outcome, value=outcome.value or NONE))
 
-        self._is_replaying, self._upgrading = True, record.id
-        self._host.start(work)
-        self._host.wait(lambda: not self._is_replaying, SLOW_S)
+        results = self.copy.large_results
+        self.lifecycle.replace(work)
         deferred = CallOutcome(revision + 1, record.id, record.time_us, status=Status.DEFERRED)
-        return (self._is_restored() and self._large.find(record.id)) or deferred
+        return (self.lifecycle.wait(SLOW_S) and results.find(record.id)) or deferred
 
-    def _execute(self, record: Record, revision: int) -> list[CallOutcome]:
-        operation, id, time_us = record.operations[0], record.id, record.time_us
-        outcome = CallOutcome(revision, id, time_us)
-        self._note_format(record.format)
-        try:
-            if isinstance(operation, Install):
-                outcome = replace(outcome, revision=revision + 1)
-                return [self._install(operation, outcome, record.format >= BY_NAME_FORMAT)]
-            if self.dormant is not None and type(operation) in (Call, RunTimer):
-                raise cannot_replay(self.dormant.mismatch, self.dormant.image.bundles[0])
-            if self.instance is None and self.dormant is None:
-                return [replace(outcome, status=Status.NO_METHOD)] * len(record.operations)
-            if type(operation) is Call and self.instance is not None:
-                calls = cast(list[Call], record.operations)
-                outcomes = self.instance.call_all(
-                    calls,
-                    id,
-                    time_us,
-                    revision,
-                    self._notices_sum,
-                    self._skips.ids,
-                    has_timers=record.format >= BY_NAME_FORMAT,
-                )
-                self.changed = id + len(calls) - 1
-                return outcomes
-            if type(operation) is RunTimer and self.instance is not None:
-                self._timers.run(self.instance, id, time_us, is_dropped=id in self._skips.ids)
-                self.changed = id
-                return [replace(outcome, revision=revision + 1)]
-        except HOST_FAULTS as error:
-            self._host.note_fault(error)
-            raise
-        match operation:
-            case Checkpoint(after) if after in (self.checkpoints.latest, -1):
-                if type(operation) is LastCheckpoint and not self._is_replaying:
-                    self._timers.hold()
-                self._take_checkpoint(id, time_us)
-            case Digests():
-                self.comparison.published(operation)
-            case Divergence():
-                self.comparison.record(operation)
-            case Fetched(ids):
-                self._large.release(ids)
-        self._update_notices()
-        return [outcome]
+    def _note_slow(self, record: Record, began: float, took_s: float) -> None:
+        self._ends_turn = True
+        names = sorted({each.method for each in record.operations if type(each) is Call})
+        _, slow_s, slow_at = self._slow
+        if names and (took_s >= slow_s or began > slow_at + SLOW_SHOWN_S):
+            self._slow = ", ".join(names), took_s, began + took_s
 
-    def _install(self, install: Install, outcome: CallOutcome, by_name: bool) -> CallOutcome:
-        old, progress = self.instance or (self.dormant and self.dormant.image), self._host.progress
-        is_trial = type(install) is TryInstall
-        is_replay = self._is_replaying and not self._upgrading
-        if is_trial and (self.dormant is None or is_replay):
-            return outcome
-        if outcome.id in self._skips.ids:
-            self.changed = self.changed if is_trial else outcome.id
-            return replace(outcome, status=Status.REFUSED, text="the new version was dropped")
-        if old is not None and install.info.version <= old.info.version:
-            return outcome
-        if old is None and (mismatch := mismatch_of(install.code)) is not None:
-            raise cannot_replay(mismatch, install.code)
-        self._host.note_method("__init__" if old is None else "__upgrade__")
-        self._host.allow(self._host.whole_object_s(len(old.data) if type(old) is Image else 0))
-        progress[RUNNING] = outcome.id
-        if old is None:
-            new: Instance | None = Instance.create(install, self._host, by_name=by_name)
-        else:
-            seed = old.context.seed if isinstance(old, Instance) else old.seed
-            context = CallContext(outcome.id, outcome.time_us, seed)
-            new, (status, value, text) = upgrade(old, install, context, self._host, by_name=by_name)
-            outcome = replace(outcome, status=status, value=value, text=text)
-            self._host.note_garbage()
-        progress[RUNNING], progress[FINISHED] = 0, max(progress[FINISHED], outcome.id)
-        self._host.allow(0)
-        if is_trial:
-            return outcome
-        self.changed = outcome.id
-        if new is not None:
-            self.instance, self.dormant = new, None
-            if not is_replay:
-                self.snapshots.note_upgrade()
-            self._timers.failure = ""
-            self.comparison.reset(Divergence(install.info.version))
-            self._update_notices()
-        if self.instance is not None:
-            self.instance.context.id, self.instance.context.time_us = outcome.id, outcome.time_us
-        return outcome
-
-    # --- snapshots and comparisons ----------------------------------------------------------------
-
-    def _take_checkpoint(self, id: int, time_us: int) -> None:
-        """A member that is replaying, or still busy with the last snapshot, leaves this one out."""
-        self.checkpoints.latest, instance = id, self.instance
-        if instance is None:
-            return
-        results, instance.results = instance.results, {}
-        if not self._is_replaying:
-            self._collect()
-            if not self.checkpoints.is_busy:
-                self.checkpoints.start(instance, time_us, results)
-
-    def _collect(self) -> None:
-        if self.checkpoints.collect(self.instance, self.changed):
-            self._update_notices()
+    # --- work between entries ---------------------------------------------------------------------
 
     @property
     def has_steps(self) -> bool:
         """Whether to call `step` again soon."""
-        return self.checkpoints.has_steps or self._isolated.in_use
+        return self.checkpoints.has_steps or self.queries.isolated.in_use
 
     def step(self) -> bool:
         """Do a little of the work that needs no entry; returns whether the state has changed."""
-        is_restored = self._is_restored()
-        if self._isolated.in_use:
-            self._isolated.step(is_restored)
-        if not is_restored:
+        is_ready = self.lifecycle.advance()
+        if self.queries.isolated.in_use:
+            self.queries.isolated.step(is_ready)
+        if self.lifecycle.phase is not READY:
             return False
-        self._large.expire()
+        self.copy.large_results.expire()
         self._collect()
         return self.checkpoints.store()
 
@@ -453,21 +233,27 @@ class ObjectMachine(JournalingMachine):
         other = super().due_command(time_us)
         own: list[Any] = []
         if (timers := self._current_timers()) is not None:
-            own += [RunTimer()] * self._timers.count_due(timers, time_us)
+            own += [RunTimer()] * self.copy.timers.count_due(timers, time_us)
             if not (own or other) and self._checkpoints.is_due(self._time_us, time_us):
                 own.append(FireTimers())  # it records the time, which the next leader needs
-        if (report := self._due(time_us, 1)) is not None:
+        if (report := self._due(time_us, is_leader=True)) is not None:
             own.append(report)
+        if (results := self._due_results(time_us)) is not None:
+            own.insert(0, results)
         if not own:
             return other
         return _encode([*_decode_results(other), *own] if other else own)
 
+    def _due_results(self, time_us: int) -> AnyOperation | None:
+        may_log = self.lifecycle.phase is READY and self.copy.runs_calls
+        return self.comparison.due_results(time_us) if may_log else None
+
     def _current_timers(self) -> Timers | None:
-        """Those of the copy, if it has any, and no thread is using them."""
-        instance = self.instance
-        if instance is None or not instance.timers or self._is_replaying or self._backlog:
+        """Those of the copy, if it has any that can run."""
+        instance = self.copy.instance
+        if instance is None or self.lifecycle.phase is not READY or not instance.timers:
             return None
-        return instance.timers
+        return instance.timers if self.copy.runs_calls else None
 
     @property
     def has_timers(self) -> bool:
@@ -475,54 +261,62 @@ class ObjectMachine(JournalingMachine):
         return self._current_timers() is not None
 
     def next_due_us(self, time_us: int) -> int | None:
-        """See Machine: also when a timer is due."""
-        other, timers = super().next_due_us(time_us), self._current_timers()
-        own = None if timers is None or self._timers.is_held else timers.next_us
-        return min(filter(None, (other, own)), default=None)
+        """See Machine: also when a timer, the digests of results, or a part of a copy are due."""
+        times, timers = [super().next_due_us(time_us)], self._current_timers()
+        if timers is not None and not self.copy.timers.is_held:
+            times.append(timers.next_us)
+        if self.lifecycle.phase is READY:
+            is_adopting = self.copy.adoption.is_due
+            times.append(time_us + 50_000 if is_adopting else self.comparison.results_due_us)
+        return min(filter(None, times), default=None)
 
-    def follower_operation(self, time_us: int) -> ObjectOperation | None:
-        """What any member may send to the leader; ask about once a second.
+    def follower_operation(self, time_us: int) -> AnyOperation | None:
+        """What any member may send to the leader; ask a few times a second.
 
         A checkpoint from a follower shows a leader that has stopped at a call that it is alone.
         """
-        return self._due(time_us, OVERDUE)
+        return self._due(time_us, is_leader=False)
 
-    def _due(self, time_us: int, lateness: int) -> ObjectOperation | None:
-        if not self._is_restored() or self.instance is None:
+    def _due(self, time_us: int, *, is_leader: bool) -> AnyOperation | None:
+        copy, checkpoints = self.copy, self.checkpoints
+        if self.lifecycle.advance():
+            self._collect()
+        if self.lifecycle.phase is not READY or (instance := copy.instance) is None:
             return None
-        self._collect()
         if (finding := self.comparison.unreported()) is not None:
             return finding
-        if lateness == 1 and (digests := self.comparison.due()) is not None:
+        if self.group_format >= STAMPED_FORMAT and copy.adoption.has_work(instance):
+            # The leader's `due_command` waits for each part, so it proposes none twice.
+            is_repeated = self._is_leader and not is_leader
+            part = copy.adoption.due_part(instance, time_us, is_leader=is_leader)
+            if part is not None or copy.adoption.is_due:
+                return None if is_repeated else part
+        if is_leader and (digests := self.comparison.due()) is not None:
             return digests
-        checkpoints = self.checkpoints
-        if checkpoints.by_name and (fetched := self._large.due()) is not None:
+        if checkpoints.by_name and (fetched := copy.large_results.due()) is not None:
             return fetched
+        if self.queries.read_us > self._time_us + UNRECORDED_US:
+            return FireTimers()  # so that the next leader does not go back to an earlier time
         if checkpoints.is_busy:
             return None
-        if self.changed > checkpoints.latest:
-            entries = (self.changed - checkpoints.latest) // MAX_PER_STEP
-            is_due = self.snapshots.is_due(time_us, lateness, entries)
-            return Checkpoint(checkpoints.latest, self.changed) if is_due else None
+        if copy.changed > checkpoints.latest:
+            entries = (copy.changed - checkpoints.latest) // MAX_PER_STEP
+            is_due = self.snapshots.is_due(time_us, 1 if is_leader else OVERDUE, entries)
+            return Checkpoint(checkpoints.latest, copy.changed) if is_due else None
         if checkpoints.queried and self.snapshots.is_due(time_us):  # this needs no entry
-            checkpoints.start(self.instance, time_us, None)
+            checkpoints.start(instance, time_us, None)
         return None
 
     @property
     def has_urgent_work(self) -> bool:
-        """See Machine: also digests that the other members wait for, or a timer that is near."""
+        """See Machine: also what the other members wait for, or a timer that is near."""
+        if self.lifecycle.phase is not READY:
+            return super().has_urgent_work
+        if self.comparison.results_due_us is not None or self.copy.adoption.is_due:
+            return True
         timers = self._current_timers()
         is_near = timers is not None and (timers.next_us or 0) < self._time_us + SOON_US
         return is_near or super().has_urgent_work or self.comparison.due() is not None
-
-    def _update_notices(self) -> None:
-        if self.instance is None:
-            return
-        info = self.instance.info
-        self._notices = self.checkpoints.notices(info.name)
-        # An upgrade may drop classes, so it has callers ask for the description, too.
-        news = (self._notices, info.version) if self.checkpoints.by_name else self._notices
-        self._notices_sum = crc32(_encode(news)) if news else 0
 
     # --- waiting ----------------------------------------------------------------------------------
 
@@ -532,7 +326,7 @@ class ObjectMachine(JournalingMachine):
             [asked] = _decode_wait(data)
         except MALFORMED:
             return super().long_poll(ticket, data)
-        outcome = self._blank(Status.RETURNED)
+        outcome = CallOutcome(self.revision, 0, 0)
         if ticket in self._waiters:  # it was woken
             self._waiters.remove(ticket)
         elif not asked.method:
@@ -557,9 +351,11 @@ class ObjectMachine(JournalingMachine):
         """See UserCode."""
         if not self._waiters.in_use:
             return math.inf
-        if not self._is_restored() or self.instance is None:
+        if not self.lifecycle.advance() or self.copy.instance is None:
             return now + SLOW_S
-        return self._waiters.check(self.instance, now)
+        if self.comparison.is_stopped:  # their next attempt gets the error
+            self._waiters.wake_all()
+        return self._waiters.check(self.copy.instance, now)
 
     def woken_tickets(self) -> Sequence[Ticket]:
         """See Machine."""
@@ -567,104 +363,38 @@ class ObjectMachine(JournalingMachine):
 
     # --- queries ----------------------------------------------------------------------------------
 
+    def note_time(self, time_us: int) -> None:
+        """See UserCode."""
+        self.queries.time_us = time_us
+
     def query(self, data: bytes) -> bytes:
         """See KeyValueMachine. An empty answer means that the request is for `query_later`."""
-        try:
-            queries = _decode_queries(data)[:MAX_PER_STEP]
-        except MALFORMED:
-            queries = ()
-        if {*map(type, queries)} <= {Range, EtcdRange}:
-            return super().query(data)
-        if any(map(self._isolated.is_risky, queries)) and self._is_restored():
-            return b""
-        return self._answer_all(queries, {})
+        return self.queries.answer(data)
 
     def query_later(self, data: bytes, reply: Notify) -> None:
-        """Run the risky queries of a request in a child; a later `step` calls `reply`."""
-        queries = _decode_queries(data)[:MAX_PER_STEP]
-        risky = {at: each for at, each in enumerate(queries) if type(each) in (Query, Examine)}
-
-        def finish(outcomes: Outcomes) -> None:
-            end = min(risky.keys() - outcomes.keys(), default=len(queries))
-            reply(self._answer_all(queries[:end], outcomes))
-
-        self._isolated.add(cast(dict[int, Risky], risky), finish)
-
-    def _answer_all(
-        self, queries: Sequence[Range | EtcdRange | ObjectQuery], known: Outcomes
-    ) -> bytes:
-        results: list[Any] = []
-        room_bytes, is_restored = ANSWER_BYTES, self._is_restored()
-        for position, asked in enumerate(queries):
-            if room_bytes < 0:
-                break
-            if isinstance(asked, Range | EtcdRange):
-                results += _decode_results(super().query(_encode([asked])))
-                room_bytes -= len(results[-1])
-            else:
-                answer = self._answer if is_restored else self._busy
-                results.append(known.get(position) or answer(asked))
-                room_bytes -= len(results[-1].value) + len(results[-1].text)
-        return _encode(results)
-
-    def _answer_if_restored(self, asked: Risky) -> CallOutcome:
-        return self._answer(asked) if self._is_restored() else self._busy(asked)
-
-    def _answer(self, asked: ObjectQuery) -> CallOutcome:
-        instance = self.instance
-        if type(asked) is Query and instance is not None:
-            outcome = instance.query(asked, self.revision, self._notices_sum)
-            if outcome.status is not Status.NO_METHOD:
-                self.checkpoints.queried.add(asked.method)
-            if instance.context.has_read_time and outcome.status is Status.RETURNED:
-                age_s = max(0, self._time_us - outcome.time_us) / 1e6  # 0 after a restart
-                age_s += self._host.now() - self._time_at
-                outcome = replace(outcome, text=old_time_warning(asked.method, age_s))
-            return outcome
-        if type(asked) is AwaitCondition:  # its time is up
-            return replace(self._blank(Status.REFUSED), value=WAITING)
-        if type(asked) is FetchResult:
-            return self._large.find(asked.id) or replace(
-                self._blank(Status.RESULT_LOST),
-                text="the call has run, but its large result was lost when a member restarted",
-            )
-        copy, by_name = instance or self.dormant, self.checkpoints.by_name
-        if type(asked) is Describe:
-            answer = _encode(describe_copy(asked, copy, self._notices, by_name=by_name))
-        elif type(asked) is Examine:
-            answer = _encode(examine(asked, copy))
-        else:
-            return self._blank(Status.NO_METHOD)
-        return CallOutcome(self.revision, self.changed, 0, answer, self._notices_sum)
-
-    def _busy(self, asked: ObjectQuery) -> CallOutcome:
-        is_retry = type(asked) is Query and asked.is_retry
-        return replace(self._blank(Status.BUSY), value=RETRIED * is_retry)
-
-    def _refuse(self, asked: Risky, reason: str) -> CallOutcome:
-        what = f"the query {asked.method}" if type(asked) is Query else "pickling the object"
-        status, value, text = raised(Refused(f"{what} has failed, because {reason}"), None)
-        return CallOutcome(self.revision, self.changed, 0, value, self._notices_sum, status, text)
-
-    def _blank(self, status: Status) -> CallOutcome:
-        return CallOutcome(self.revision, 0, 0, status=status)
+        """See UserCode."""
+        self.queries.answer_later(data, reply)
 
     def status(self) -> dict[str, Any]:
         """The fields of `runtime.cluster.objects.ObjectStatus`."""
-        instance, stopped = self.instance, self._host.stopped
-        slow, slow_s, slow_at = self._slow
+        copy, comparison, stopped = self.copy, self.comparison, self._host.stopped
+        instance, (slow, slow_s, slow_at) = copy.instance, self._slow
+        is_unsettled = comparison.results_due_us is not None and not comparison.is_stopped
+        is_unsettled |= copy.adoption.is_due and not comparison.differs
+        is_restoring = self.lifecycle.is_working or not (copy.runs_calls or comparison.is_stopped)
         status = {
             "name": "" if instance is None else instance.info.name,
             "version": 0 if instance is None else instance.info.version,
-            "restoring": self._is_replaying or self._host.is_joining,
-            "last_call": self.changed,
-            "divergence": self._notices.get("divergence", ""),
-            "snapshot_problem": self._notices.get("snapshot", ""),
-            "lost_fields": self._notices.get("lost", ""),
-            "dormant": "" if self.dormant is None else str(self.dormant.mismatch),
+            "restoring": is_restoring or self.lifecycle.phase is Phase.STALE,
+            "last_call": copy.changed,
+            "comparing": is_unsettled or comparison.unreported() is not None,
+            "divergence": copy.divergence,
+            "snapshot_problem": copy.notices.get("snapshot", ""),
+            "lost_fields": copy.notices.get("lost", ""),
+            "dormant": "" if copy.dormant is None else str(copy.dormant.mismatch),
             "waiters": len(self._waiters),
             "timers": 0 if instance is None else len(instance.timers),
-            "timer_failure": self._timers.failure,
+            "timer_failure": copy.timers.failure,
             **self.checkpoints.status(),
         }
         if slow and self._host.now() < slow_at + SLOW_SHOWN_S:

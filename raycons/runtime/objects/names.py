@@ -2,7 +2,8 @@
 
 Pickle stores an enum member as its value, and a named tuple by position, so both change their
 meaning when the program inserts a name. If the reader lacks a name, the value or position decides,
-as it does for pickle. That is refused if it would turn one of the writer's names into another.
+as it does for pickle. That is refused if it would turn one of the writer's names into another, and
+from format 10 on, members refuse it altogether.
 
 Members of 0.9.0 cannot load these pickles, so they begin with format 9 of the log.
 """
@@ -13,11 +14,13 @@ import dataclasses
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import Enum, Flag
+from random import SystemRandom
 from types import FunctionType, ModuleType
 from typing import Any
 
 from raycons.errors import BadArgument
 from raycons.runtime.objects.classes import MissingClass, _named, current_table, key_of
+from raycons.runtime.objects.determinism.substitutes import BOUND_FUNCTIONS, reduce_function
 from raycons.runtime.objects.digests import ATOMS, digest_of
 from raycons.runtime.serialization.pickles import reject_reference
 from raycons.runtime.user_code.by_value import CODE, FUNCTIONS, PROTOCOL, CodePickler
@@ -45,6 +48,10 @@ class ValuePickler(CodePickler):
         kind = type(part)
         if not issubclass(kind, CODE):
             reject_reference(part)
+        if kind in BOUND_FUNCTIONS:
+            return reduce_function
+        if kind is SystemRandom:  # it has no state, which pickle takes for an error
+            return lambda _: (SystemRandom, ())
         if self._by_name and issubclass(kind, Enum):
             return _member_reducer(kind)
         if self._by_name and (fields := _positional_fields(kind)):
@@ -161,11 +168,21 @@ def _matched(kind: type, old: Sequence[str], new: Sequence[str], values: Any) ->
                     f"the field {kind.__name__}.{name} is gone, and no new field has its position: "
                     "keep it in this version"
                 )
-            what = f"{kind.__name__}.{name}, which is now taken for {kind.__name__}.{new[position]}"
-            current_table().note_renamed(kind, what)
+            if not hasattr(kind, name):
+                gone, taken = f"{kind.__name__}.{name}", f"{kind.__name__}.{new[position]}"
+                _note_taken(kind, gone, taken, f"{name} = property(lambda it: it.{new[position]})")
             name = new[position]
         named[name] = value
     return named
+
+
+def _note_taken(value: object, gone: str, taken: str, alias: str) -> None:
+    if current_table().is_strict:
+        raise BadArgument(
+            f"{gone} is gone, and would become {taken}: keep it, or if this is a rename, add the "
+            f"alias `{alias}`"
+        )
+    current_table().note_renamed(value, f"{gone}, which is now taken for {taken}")
 
 
 # Stored pickles have the names of the following functions.
@@ -196,7 +213,7 @@ def _member(kind: Any, name: str, value: Any, names: str) -> Any:
         raise BadArgument(f"{gone} is gone, and so is its value: {remedy}") from None
     if member.name in names.split():
         raise BadArgument(f"{gone} is gone, and its value now means {member.name}: {remedy}")
-    current_table().note_renamed(member, f"{gone}, which is now taken for {member.name}")
+    _note_taken(member, gone, member.name, f"{name} = {member.name}")
     return member
 
 

@@ -61,6 +61,15 @@ def _latest_first() -> Iterator[Any]:
         yield from reversed(received_classes())
 
 
+def plain_pickle(arguments: Any) -> bytes:
+    """The pickle of arguments that refer to no class or function; b"" for others."""
+    try:  # `contextlib.suppress` would take longer than the pickling
+        data = pickle.dumps(arguments, PROTOCOL)
+    except Exception:  # noqa: BLE001  cloudpickle can do more
+        return b""
+    return b"" if GLOBAL in data else data
+
+
 def encode_arguments(
     method: str,
     arguments: Any,
@@ -68,12 +77,8 @@ def encode_arguments(
     imports: set[str] | None = None,
 ) -> bytes:
     """A call's tuple or dict of arguments; see `dumps_for_members`."""
-    try:  # `contextlib.suppress` would take longer than the pickling
-        data = pickle.dumps(arguments, PROTOCOL)
-        if GLOBAL not in data:
-            return data
-    except Exception:  # noqa: BLE001  cloudpickle can do more
-        pass
+    if data := plain_pickle(arguments):
+        return data
     try:
         return dumps_for_members(arguments, members, imports)
     except Exception as error:

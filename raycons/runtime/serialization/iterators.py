@@ -198,13 +198,13 @@ def may_contain_iterator(data: bytes) -> bool:
 
 def loads(data: bytes, find_class: Callable[[str, str], Any] | None = None) -> Any:
     """As `pickle.loads`, but much slower. `find_class` replaces that of the unpickler."""
-    unpickler: Any = _Unpickler(io.BytesIO(data))
+    unpickler: Any = Unpickler(io.BytesIO(data))
     if find_class is not None:
         unpickler.find_class = find_class
     return unpickler.load()
 
 
-class _Unpickler(pickle._Unpickler):
+class Unpickler(pickle._Unpickler):
     """Replaces calls of the classes, but not the classes themselves, which a function may use."""
 
     def _load_call(self: Any) -> None:

@@ -21,7 +21,8 @@ import msgspec
 VERSION = 8
 # The same for a group with a user's object. Other groups have no use for it, and stay readable for
 # the release before.
-OBJECT_VERSION = 9
+OBJECT_VERSION = 10
+STAMPED_FORMAT = 10  # the first in which entries have `runtime.stamps`
 
 
 def newest_version(*, has_object: bool) -> int:
@@ -45,6 +46,22 @@ class Command(msgspec.Struct, frozen=True, gc=False):
     version: int  # the format of `data`
     data: bytes
     retimed: bool = False  # `time_us` is an earlier entry's, and ahead of the proposer's clock
+    stamp: bytes = b""  # see `with_stamp`
+
+
+def with_stamp(command: bytes, stamp: bytes) -> bytes:
+    """The data of an entry, from `STAMPED_FORMAT` on."""
+    return b"%c%b%b" % (len(stamp), stamp, command)
+
+
+def split_stamp(data: bytes) -> tuple[bytes, bytes]:
+    """Undo `with_stamp`.
+
+    >>> split_stamp(with_stamp(b"command", b"stamp"))
+    (b'command', b'stamp')
+    """
+    end = 1 + data[0]
+    return data[end:], data[1:end]
 
 
 class State(Protocol):
@@ -96,6 +113,12 @@ class UserCode(Protocol):
     @property
     def has_timers(self) -> bool:
         """Whether `due_command` has commands that should be on time within milliseconds."""
+
+    def note_role(self, term: int, *, is_leader: bool) -> None:
+        """The member has learned of an election."""
+
+    def note_time(self, time_us: int) -> None:
+        """The following queries run at this replicated time."""
 
     def query_later(self, data: bytes, reply: Notify) -> None:
         """Answer a question for which `query` has returned b"", in a later turn."""

@@ -62,6 +62,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
     operations: Sequence[ObjectOperation]
     format: int = 8  # of the entry; an upgrade is replayed under the rules of its format
     dropped: tuple[int, ...] = ()  # the ids of calls that a later entry drops
+    stamp: bytes = b""  # of the entry
 
 
 _decode_record = msgspec.msgpack.Decoder(Record).decode
@@ -162,6 +163,7 @@ class JournalingMachine(KeyValueMachine):
     ) -> None:
         super().__init__(state, settings, may_delete)
         self._journal = Journal(state)
+        self._stamp = b""  # of the command that is being applied
 
     def with_sessions(self) -> SessionTable:
         """This machine under a session table.
@@ -182,19 +184,19 @@ class JournalingMachine(KeyValueMachine):
         return is_live
 
     def _apply_all(self, operations: AnyOperations, command: Command) -> list[AnyResult]:
+        self._stamp = stamp = command.stamp
         if {*map(type, operations)} != _ONLY_CALLS:
             return super()._apply_all(operations, command)
         calls = cast(Sequence[Call], operations)
         return self._apply_record(
-            Record(command.index * MAX_PER_STEP, command.time_us, calls, command.version)
+            Record(command.index * MAX_PER_STEP, command.time_us, calls, command.version, (), stamp)
         )
 
     def _apply_operation(self, operation: AnyOperation, id: int, time_us: int) -> AnyResult:
         if type(operation) not in OBJECT_OPERATIONS:
             return super()._apply_operation(operation, id, time_us)
-        record = Record(
-            id, time_us, (cast(ObjectOperation, operation),), self._versions.command_format
-        )
+        operations = (cast(ObjectOperation, operation),)
+        record = Record(id, time_us, operations, self._versions.command_format, (), self._stamp)
         return cast(AnyResult, self._apply_record(record)[0])
 
     def _apply_record(self, record: Record) -> list[Any]:

@@ -8,7 +8,6 @@ import subprocess
 import sys
 import threading
 import time
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -45,7 +44,7 @@ class Bank:
         return self.balances[who]
 
     def stamp(self) -> None:
-        self.stamped = time.time()
+        self.stamped = os.getpid()
 
     def first_debtor(self) -> str:
         return next(who for who, balance in self.balances.items() if balance < 0)
@@ -159,11 +158,8 @@ def test_handles_upgrades_and_the_report_of_a_divergence(cluster_factory: Cluste
     verified = run_command(status_command, cluster, "--verify")
     assert verified.return_value == 1
     assert "differ in the field stamped" in note_with(cluster, "differ")
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
-        eventually(lambda: bank.deposit("b") and caught)
-        bank.deposit("b")
-    assert ["the field stamped" in str(each.message) for each in caught] == [True]
+    with pytest.raises(raycons.Refused, match="the field stamped"):
+        eventually(lambda: bank.deposit("b") < 0)
 
     def upgrade(self: Any, version: int) -> None:
         self.stamped = version

@@ -5,8 +5,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from pathlib import Path
@@ -178,14 +176,6 @@ def test_the_handle_feels_like_the_object(cluster_factory: ClusterFactory) -> No
     with pytest.raises(AttributeError, match=r"call submit\(\.\.\.\) directly"):
         scheduler.submit.remote("d")  # type: ignore[attr-defined]
     asyncio.run(use_asyncio())
-
-    time.sleep(1.1)
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
-        for _ in range(2):
-            scheduler.read(lambda _: raycons.current_call().time)
-    [warning] = [each for each in caught if "set_timer" in str(each.message)]
-    assert warning.filename == __file__
 
 
 TYPED = """

@@ -1,11 +1,15 @@
 """Classes to replicate in experiments: a correct one, and the mistakes that users make."""
 
 import os
+import random
 import threading
 import time
-from dataclasses import dataclass
+from collections import defaultdict
+from dataclasses import dataclass, field
+from datetime import datetime
 from random import Random
 from typing import Any
+from uuid import UUID, uuid4
 
 import raycons
 
@@ -59,13 +63,57 @@ class Tidy(Bank):
         return {name: field for name, field in vars(self).items() if name != "cache"}
 
 
+orders_placed = 0
+
+
+@dataclass
+class Order:
+    number: int
+    id: UUID = field(default_factory=uuid4)
+    placed_at: datetime = field(default_factory=datetime.now)
+
+
+class Shop:
+    """Ordinary Python that would differ between processes, unless the members prevent that."""
+
+    def __init__(self) -> None:
+        self.orders: dict[str, Order] = {}
+        self.open = {"left over", "from yesterday"}
+        self.counts: defaultdict[str, int] = defaultdict(int)
+
+    def place(self, who: str) -> tuple[Order, float, float]:
+        global orders_placed
+        orders_placed += 1
+        order = Order(orders_placed)
+        self.orders[order.id.hex] = order
+        self.open.add(order.id.hex)
+        self.counts[who] += 1
+        return order, time.time(), random.random()
+
+    def ship(self) -> str | None:
+        return self.open.pop() if self.open else None
+
+    @raycons.query
+    def count(self, who: str) -> tuple[int, int]:
+        return self.counts[who], len(self.counts)  # adds a key for a new customer
+
+    @raycons.query
+    def quote(self) -> tuple[UUID, float, float, int]:
+        return uuid4(), time.monotonic(), random.random(), orders_placed
+
+
+def shopping(random: Random) -> tuple[Any, ...]:
+    who = f"customer {random.randrange(1000)}"
+    return random.choice([("place", who), ("place", who), ("ship",), ("count", who), ("quote",)])
+
+
 LATE = 150  # after the calls that the check examines one by one
 
 
-class Stamping(Bank):
+class Addressing(Bank):
     def _after_deposit(self) -> None:
         if self.calls == LATE:
-            self.stamp = time.perf_counter_ns()
+            self.address = id(self)
 
 
 class Local(Bank):
@@ -73,9 +121,9 @@ class Local(Bank):
         self.pid = os.getpid()
 
 
-class Timing(Bank):
+class Numbering(Bank):
     def deposit(self, who: str, amount: int) -> Any:
-        return time.perf_counter_ns()
+        return id(self.balances)
 
 
 class Counting(Bank):
@@ -83,6 +131,19 @@ class Counting(Bank):
     def balance(self, who: str) -> int:
         if self.calls >= LATE:
             self.asked = who
+        return super().balance(who)
+
+
+class Hiding(Bank):
+    """Members don't look that far into a list for the changes of a query."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.asked = [0] * 1000
+
+    @raycons.query
+    def balance(self, who: str) -> int:
+        self.asked[500] += 1
         return super().balance(who)
 
 

@@ -3,6 +3,7 @@
 import contextlib
 import pickle
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 import pytest
@@ -60,6 +61,37 @@ class Backends:
         assert x.check(), x.check()
         assert not x.check().remarks
         assert pickle.loads(pickle.dumps(x)).check() == x.check()
+
+    @pytest.mark.slow
+    @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
+    def test_a_class_may_use_the_clock_ids_sets_and_globals(
+        self, start: Start, protocol: str
+    ) -> None:
+        def has_answered_all_since(start_s: float) -> bool:
+            answered = x.operations().query(f"ok and start_s > {start_s}").method
+            return set(answered) == {"place", "ship", "count", "quote"}
+
+        x = start(protocol, state_machine=classes.Shop, calls=classes.shopping, clients=3)
+        until(x, partial(has_answered_all_since, x.now))
+        x.run(1.1)  # for a snapshot
+        x.kill(x.leader)
+        until(x, partial(has_answered_all_since, x.now))
+        x.restart()
+        x.run(1.1)  # for a comparison
+        until(x, partial(has_answered_all_since, x.now))
+        assert x.check(), x.check()
+        assert not x.check().remarks
+        operations = x.operations().query("ok")
+        assert operations.raised.isna().all()
+        assert set(operations.query("method == 'count'").kind.tail(1)) == {"write"}
+        assert set(operations.query("method == 'quote'").kind) == {"read"}
+        assert classes.orders_placed == 0
+
+    def test_an_address_in_a_result_stops_the_object_and_is_named(self, start: Start) -> None:
+        x = start(state_machine=classes.Numbering, calls=lambda _: ("deposit", "ann", 1))
+        until(x, lambda: "Refused" in set(x.operations().raised))
+        assert x.check().invariant == "determinism"
+        assert x.check().explanation.startswith("deposit('ann', 1) by client")
 
     def test_calls_wait_for_the_timers_of_a_class(self, start: Start) -> None:
         def claimed() -> int:

@@ -2,7 +2,6 @@
 
 import pickle
 import threading
-import time
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -58,9 +57,8 @@ def test_a_correct_class_survives_a_partition_and_is_saved_with_its_verdict(tmp_
 @pytest.mark.parametrize(
     ("kind", "invariant", "words"),
     [
-        (classes.Timing, "determinism", "before time 0 is not deterministic"),
-        (classes.Stamping, "determinism", "differ in Stamping.stamp"),
-        (classes.Counting, "read-only queries", "changed Counting.asked"),
+        (classes.Numbering, "determinism", "before time 0 is not deterministic"),
+        (classes.Addressing, "determinism", "differ in Addressing.address"),
         (classes.Locking, "snapshots", "Locking.lock cannot be pickled"),
         (classes.Forgetful, "snapshots", "loses or changes Forgetful.bonus"),
     ],
@@ -80,10 +78,25 @@ def test_the_first_call_that_differs_is_named_although_comparisons_are_rare() ->
         drawn.append(len(drawn) + 1)
         return "deposit", "ann", drawn[-1]
 
-    with experiment(classes.Stamping, calls=numbered, clients=1, rtt_ms=2) as x:
+    with experiment(classes.Addressing, calls=numbered, clients=1, rtt_ms=2) as x:
         x.run(1.5)
     assert len(drawn) > 2 * classes.LATE
     assert x.check().explanation.startswith(f"deposit('ann', {classes.LATE}) by client 0 at 0.")
+
+
+def test_a_query_that_changes_a_field_goes_through_the_log_from_then_on() -> None:
+    with experiment(classes.Counting) as x:
+        x.run(1.5)
+    assert x.check(), x.check()
+    kinds = x.operations().query("method == 'balance'").kind
+    assert (kinds.iloc[0], kinds.iloc[-1]) == ("read", "write")
+
+
+def test_a_change_that_the_members_overlook_in_a_query_is_named() -> None:
+    with experiment(classes.Hiding) as x:
+        x.run(0.2)
+    assert x.check().invariant == "read-only queries"
+    assert "changed Hiding.asked" in x.check().explanation
 
 
 def test_a_call_that_changes_a_field_and_then_raises_gets_a_remark() -> None:
@@ -147,9 +160,9 @@ def test_a_stale_query_contradicts_real_time() -> None:
 def test_a_wrong_answer_of_a_member_is_found() -> None:
     with Patch() as patch:
         patch.edit(
-            Instance.query,
-            "status, value, text = ending",
-            "status, value, text = ending[0], pickle.dumps(-1), ''",
+            Instance.query_all,
+            "= self._query(query)",
+            "= self._query(query)[0], pickle.dumps(-1), ''",
         )
         with experiment() as x:
             x.run(0.1)
@@ -177,6 +190,7 @@ def test_a_call_that_is_applied_twice_is_named() -> None:
 
 def test_a_broken_protocol_is_blamed_before_the_class() -> None:
     with experiment(protocol=CommitsAlone) as x:
+        x.run(0.1)  # until the followers have the class
         x.partition(leader := x.leader)
         x.run(0.05)
         x.kill(leader)
@@ -230,8 +244,8 @@ def test_bad_arguments_are_refused(options: dict[str, Any], words: str) -> None:
 @pytest.mark.parametrize(
     ("applied", "words"),
     [
-        ([AppliedCall(1, 0, 0), AppliedCall(1, 0, 1)], "a and b have one place in the log"),
-        ([AppliedCall(1, 0, 2)], "c was applied, although it raised Unavailable"),
+        ([AppliedCall(1, 0, 0, b""), AppliedCall(1, 0, 1, b"")], "a and b have one place"),
+        ([AppliedCall(1, 0, 2, b"")], "c was applied, although it raised Unavailable"),
     ],
 )
 def test_reports_that_fit_no_order_are_a_finding(applied: list[AppliedCall], words: str) -> None:
@@ -293,21 +307,27 @@ def test_waiting_is_no_outage_and_timers_are_checked() -> None:
 
 
 class Touching(Scheduler):
-    @raycons.when(lambda self: vars(self).setdefault("touched", self.waiting))
+    touched = 0
+
+    def _touch(self) -> Any:
+        self.touched += 1
+        return self.waiting
+
+    @raycons.when(lambda self: self._touch())
     def claim(self, lease_s: float = 10) -> Any:
         return super().claim(lease_s)
 
 
-class Stamping(Scheduler):
+class Addressing(Scheduler):
     def _expire(self, claim: int) -> None:
-        self.version = time.time_ns()
+        self.version = id(self)
 
 
 @pytest.mark.parametrize(
     ("kind", "invariant", "words"),
     [
-        (Touching, "read-only conditions", "changed Touching.touched"),
-        (Stamping, "determinism", "the timer _expire is not deterministic"),
+        (Touching, "read-only conditions", "changes Touching.touched each time"),
+        (Addressing, "determinism", "the timer _expire is not deterministic"),
     ],
 )
 def test_a_mistake_in_a_condition_or_a_timer_is_named(

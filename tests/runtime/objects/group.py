@@ -9,11 +9,14 @@ from raycons.runtime.objects.code.definition import Definition
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
 from raycons.runtime.objects.process.host import Host
-from raycons.runtime.state_machines.contract import OBJECT_VERSION, Command
+from raycons.runtime.stamps import current_stamp
+from raycons.runtime.state_machines.contract import OBJECT_VERSION, STAMPED_FORMAT, Command
 from raycons.runtime.state_machines.journal import JournalingMachine
-from raycons.runtime.state_machines.kv.formats import AnyResults
+from raycons.runtime.state_machines.kv.formats import AnyOperation, AnyResults
 from raycons.runtime.state_machines.kv.objects import (
     BY_NAME,
+    BY_NAME_FORMAT,
+    WRITES,
     Call,
     Checkpoint,
     Describe,
@@ -28,6 +31,7 @@ from tests.runtime.state_machines.dict_state import DictState
 
 encode = msgspec.msgpack.encode
 decode = msgspec.msgpack.Decoder(AnyResults).decode
+decode_operations = msgspec.msgpack.Decoder(list[AnyOperation]).decode
 
 
 def call_of(method: str, *arguments: Any) -> Call:
@@ -39,6 +43,7 @@ class Group:
 
     def __init__(self, state_machine: Any, members: int = 2, format: int = OBJECT_VERSION) -> None:
         self.format = format
+        self.stamp = current_stamp
         self.states = [DictState() for _ in range(members)]
         self.machines = [ObjectMachine(state) for state in self.states]
         self.log: list[Command] = []
@@ -52,7 +57,10 @@ class Group:
 
     def append(self, data: bytes) -> Command:
         self.time_us += 1000
-        self.log.append(Command(len(self.log) + 1, 1, self.time_us, self.format, data))
+        stamp = self.stamp() if self.format >= STAMPED_FORMAT else b""
+        self.log.append(
+            Command(len(self.log) + 1, 1, self.time_us, self.format, data, False, stamp)
+        )
         return self.log[-1]
 
     def commit(self, *operations: Any) -> Any:
@@ -64,7 +72,7 @@ class Group:
         """As `start`; returns the warnings."""
         definition, found = Definition(state_machine, version, seed=7), self.describe()
         install = definition.first.operation
-        if self.format < OBJECT_VERSION:
+        if self.format < BY_NAME_FORMAT:
             install = definition.for_released_members()
         elif (info := found.info or found.dormant) is not None:
             examined = self.ask(Examine(with_names=True)).value
@@ -101,6 +109,8 @@ class Group:
 
     def query(self, method: str, *arguments: Any, member: int = 0) -> Any:
         outcome = self.ask(Query(method, self.arguments(method, arguments)), member)
+        if outcome.value == WRITES:
+            return self.call(method, *arguments)
         return result_of(method, outcome, CallerClasses())
 
     def snapshot(self) -> None:
@@ -110,12 +120,23 @@ class Group:
         self.machines[member] = ObjectMachine(self.states[member], host=host)
         self.machines[member].load()
 
+    def change_leader(self) -> None:
+        """The second member leads, and the first becomes the last."""
+        self.machines.append(self.machines.pop(0))
+        self.states.append(self.states.pop(0))
+
+    def due(self, member: int = 0) -> list[Any]:
+        return decode_operations(self.machines[member].due_command(self.time_us) or encode([]))
+
+    def operations(self) -> list[list[Any]]:
+        return [decode_operations(command.data) for command in self.log]
+
     def idle(self, seconds: int = 3) -> None:
         """Commit what the members have due in this time."""
         for _ in range(seconds):
             self.time_us += 1_000_000
-            if (due := self.machines[0].due_command(self.time_us)) is not None:
-                self.commit(*msgspec.msgpack.decode(due, type=list[msgspec.Raw]))
+            if due := self.due():
+                self.commit(*due)
             for machine in self.machines[1:]:
                 if (operation := machine.follower_operation(self.time_us)) is not None:
                     self.commit(operation)

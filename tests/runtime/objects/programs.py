@@ -18,7 +18,9 @@ from typing import Any
 from unittest import mock
 
 from tests.runtime.objects.idioms import IDIOMS, IMPORTS
+from tests.runtime.objects.ordinary_idioms import ORDINARY
 
+_ALL = IDIOMS | ORDINARY
 FORMS = ("script", "notebook", "module", "installed")
 UPGRADES = ("same", "edit", "add", "reorder", "move")
 RAISING = ("exception", "error of pydantic")
@@ -58,9 +60,9 @@ def sources(titles: Iterable[str], stage: str) -> tuple[str, str]:
     done = UPGRADES[: version_at(stage)]
     parts, bases, idioms = [IMPORTS], [], []
     for title in titles:
-        suffix = [*IDIOMS].index(title)
-        parts.append(re.sub(r"\b(make|use|Base)\b", rf"\g<1>{suffix}", IDIOMS[title]))
-        bases += [f"Base{suffix}"] * ("class Base" in IDIOMS[title])
+        suffix, source = [*_ALL].index(title), _ALL[title]
+        parts.append(re.sub(r"\b(make|use|Base)\b", rf"\g<1>{suffix}", source))
+        bases += [f"Base{suffix}"] * ("class Base" in source)
         idioms.append(f"{title!r}: (make{suffix}, use{suffix})")
     lines = "".join(parts).replace("EDIT", "2" if "edit" in done else "1").splitlines()
     text = []

@@ -1,6 +1,7 @@
 """Snapshots and queries in forked processes, and the watchdog."""
 
 import gc
+import mmap
 import os
 import signal
 import socket
@@ -106,6 +107,10 @@ def torch_model() -> Any:
     return torch.nn.Linear(500, 500), torch.ones(500, 500) @ torch.ones(500, 500)
 
 
+def mapped_array() -> Any:
+    return np.frombuffer(mmap.mmap(-1, 16), dtype=np.int64)[1:]
+
+
 class Database:
     def __init__(self, path: str) -> None:
         self.connection = sqlite3.connect(path)
@@ -124,6 +129,8 @@ class Database:
         pytest.param(lambda _: Database(":memory:"), "", id="sqlite"),
         pytest.param(Database, "disk I/O error", id="sqlite-file"),
         pytest.param(lambda path: np.memmap(path, mode="w+", shape=9), "mapped", id="memmap"),
+        pytest.param(lambda _: mapped_array(), "mapped", id="mapped-array"),
+        pytest.param(lambda _: [*range(2000), mapped_array()], "mapped", id="hidden-array"),
         pytest.param(lambda _: polars_frame(), None, id="polars"),
         pytest.param(lambda _: OnPickle(polars_frame().unique), "hung", id="polars-pool"),
         pytest.param(lambda _: torch_model(), None, id="torch", marks=pytest.mark.long),

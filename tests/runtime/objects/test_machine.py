@@ -477,31 +477,6 @@ def test_equal_copies_raise_no_alarm() -> None:
     assert [group.divergence(member) for member in range(3)] == [""] * 3
 
 
-def test_a_divergence_is_named_and_remembered_until_the_next_version() -> None:
-    group = Group(Bank)
-    group.call("run", lambda bank: bank.keep(os.urandom(8)))
-    group.idle()
-    assert "differ in the field kept, and in the results of run." in group.divergence()
-    assert group.commit(call_of("deposit", "ann", 1))[0].notices
-    group.idle()
-    group.states[1] = group.states[0]  # as after a transfer of the leader's state
-    group.restart(1)
-    assert "the field kept" in group.divergence(1)
-    del group.machines[1]
-    group.install(second_version(), 1)
-    group.idle()
-    assert group.divergence() == ""
-
-
-@pytest.mark.parametrize("member", [0, 1])
-def test_a_query_that_changes_a_field_is_named_without_any_call(member: int) -> None:
-    group = Group(Bank)
-    group.idle()
-    group.query("read", lambda bank: bank.accounts["bob"], member=member)
-    group.idle()
-    assert "differ in the field accounts. The query read changes" in group.divergence()
-
-
 # --- calls that end the member --------------------------------------------------------------------
 
 

@@ -52,7 +52,7 @@ def test_a_later_process_does_not_ask_for_a_dropped_call_again(tmp_path: Path) -
     group.call("deposit", "ann", 50)
     die_in(tmp_path, id)
     group.restart(0, die_in(tmp_path, id))
-    group.machines[0].look_ahead([Skip(id)])
+    group.machines[0].lifecycle.look_ahead([Skip(id)])
     host = ProcessHost(tmp_path)
     assert (host.stopped, [*host.stops]) == (None, [id])
 
@@ -76,12 +76,12 @@ def test_dropped_calls_never_run_and_their_neighbors_do() -> None:
     group, first = Group(Bank, members=1), 2 * MAX_PER_STEP + 1
     group.restart(0, stopping_at(first, first + 1))
     machine = group.machines[0]
-    assert not machine.look_ahead([Skip(-first), Checkpoint(0, first - 1)])
-    assert machine.look_ahead([Checkpoint(0, first)])  # another member has applied it
-    machine.look_ahead([Skip(first)])
+    assert not machine.lifecycle.look_ahead([Skip(-first), Checkpoint(0, first - 1)])
+    assert machine.lifecycle.look_ahead([Checkpoint(0, first)])  # another member has applied it
+    machine.lifecycle.look_ahead([Skip(first)])
     assert not machine.is_ready(2)
     assert machine.status()["stopped_at"] == first + 1
-    machine.look_ahead([Skip(first + 1)])
+    machine.lifecycle.look_ahead([Skip(first + 1)])
     assert machine.is_ready(2)
     outcomes = group.commit(*(call_of("deposit", "ann", amount) for amount in (1, 20, 30, 1)))
     assert [each.status is Status.REFUSED for each in outcomes] == [False, True, True, False]
@@ -91,7 +91,7 @@ def test_dropped_calls_never_run_and_their_neighbors_do() -> None:
 
     group.snapshot()
     group.restart(0, stopping_at(first))  # a later process still finds it in its file
-    group.machines[0].look_ahead([])
+    group.machines[0].lifecycle.look_ahead([])
     assert "stopped_at" not in group.machines[0].status()
 
 
@@ -100,7 +100,7 @@ def test_a_replay_stops_at_a_call_until_it_is_dropped() -> None:
     group.call("deposit", "ann", 50)
     group.restart(0, stopping_at(id))
     assert not group.machines[0].is_ready(3)
-    group.machines[0].look_ahead([Skip(id)])
+    group.machines[0].lifecycle.look_ahead([Skip(id)])
     assert group.machines[0].is_ready(3)
     assert group.call("deposit", "ann", 1) == 1
     group.restart(0)

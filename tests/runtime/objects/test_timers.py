@@ -1,5 +1,6 @@
 """The timers of a replicated object, and `FakeClock`."""
 
+import contextlib
 import enum
 import threading
 from datetime import timedelta
@@ -17,7 +18,6 @@ from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
 from raycons.runtime.state_machines.kv.formats import AnyOperations
 from raycons.runtime.state_machines.kv.objects import (
     LastCheckpoint,
-    Query,
     RunTimer,
     Skip,
 )
@@ -186,7 +186,7 @@ def test_a_dropped_timer_never_runs() -> None:
     host.stops = {(id := 4 * MAX_PER_STEP): StoppedCall(id, "_ring", "")}
     group.restart(0, host)
     assert not group.machines[0].is_ready(4)
-    group.machines[0].look_ahead([Skip(id)])
+    group.machines[0].lifecycle.look_ahead([Skip(id)])
     group.commit(RunTimer(), RunTimer(), RunTimer())
     group.restart(0)
     assert rung(group) == ["next"]
@@ -195,7 +195,6 @@ def test_a_dropped_timer_never_runs() -> None:
 @pytest.mark.parametrize(
     ("mistake", "words"),
     [
-        (lambda it: it.set(-1), "a number of seconds"),
         (lambda it: it.set(float("nan")), "a number of seconds"),
         (lambda it: it.set(float("inf")), "a number of seconds"),
         (lambda it: it.set("5"), "a number of seconds"),
@@ -226,22 +225,89 @@ def test_neither_a_query_nor_a_cluster_with_older_members_can_set_one() -> None:
         Group(Alarms, format=8).call("set", 1)
 
 
-def test_a_query_that_reads_an_old_time_gets_a_warning() -> None:
-    def text(function: Any) -> str:
-        return str(group.ask(Query("read", group.arguments("read", (function,)))).text)
-
+def test_the_time_advances_in_a_query_and_is_then_recorded() -> None:
     group = Group(Alarms)
-    assert text(lambda _: raycons.current_call().time) == ""
-    group.time_us += 2_000_000
-    group.commit(FireTimers())
-    assert "that is 2.0 s old" in text(lambda _: raycons.current_call().time)
-    assert text(lambda _: raycons.current_call().index) == ""
-    now_s, host = 5000.0, Host()
-    vars(host)["now"] = lambda: now_s
-    group.restart(0, host)
-    assert text(lambda _: raycons.current_call().time) == ""
-    now_s += 3
-    assert "that is 3.0 s old" in text(lambda _: raycons.current_call().time)
+    group.idle()
+    leader, later_us = group.machines[0], group.time_us + 6_000_000
+    leader.note_time(later_us)
+    assert group.query("read", lambda _: raycons.current_call().index) == 1
+    assert leader.follower_operation(group.time_us) is None
+    assert group.query("read", lambda _: raycons.current_call().time) == later_us / 1e6
+    assert leader.follower_operation(group.time_us) == FireTimers()
+    assert group.call("run", lambda _: raycons.current_call().time) == group.time_us / 1e6
+
+
+def test_a_deadline_that_has_passed_is_due_at_once() -> None:
+    group = Group(Alarms)
+    group.call("set", -5, "late")
+    assert group.machines[0].next_due_us(group.time_us) == group.time_us
+    with pytest.raises(BadArgument, match="a number of seconds"):
+        Group(Alarms, format=9).call("set", -5, "late")
+    with raycons.FakeClock(alarms := Alarms()) as clock:
+        alarms.set(-5, "late")
+        clock.advance(0)
+        with pytest.raises(BadArgument, match="a number of seconds"):
+            clock.advance(-1)
+    assert len(alarms.rung) == 1
+
+
+@pytest.mark.parametrize("elected", ["before", "after", "never"])
+def test_a_last_checkpoint_holds_timers_only_until_an_election(elected: str) -> None:
+    group = Group(Alarms)
+    leader = group.machines[0]
+    group.call("set", 0, "due")
+    leader.note_role(1 + (elected == "before"), is_leader=True)  # it was cut off during the stop
+    group.commit(LastCheckpoint(-1))
+    if elected == "after":
+        leader.note_role(2, is_leader=True)
+    group.idle(1)
+    assert len(group.objects[0].rung) == (elected != "never")
+
+
+class Order:
+    def __init__(self, number: int) -> None:
+        self.number = number
+
+
+class Shop:
+    def __init__(self) -> None:
+        self.orders: dict[int, Order] = {}
+
+    def reserve(self, order: Order) -> None:
+        self.orders[order.number] = order
+        raycons.current_call().set_timer(self._void, 6, order)
+
+    def pay(self, order: Order) -> None:
+        raycons.current_call().cancel_timer(self._void, order)
+
+    def pay_number(self, number: int) -> None:
+        raycons.current_call().cancel_timer(self._void, self.orders[number])
+
+    def _void(self, order: Order) -> None: ...
+
+
+@pytest.mark.parametrize("is_replicated", [True, False])
+def test_a_callers_argument_without_equality_finds_no_timer(is_replicated: bool) -> None:
+    group, shop = Group(Shop), Shop()
+
+    def call(method: str, argument: Any) -> None:
+        if not is_replicated:
+            return getattr(shop, method)(argument)  # type: ignore[no-any-return]
+        group.snapshot()
+        group.restart(0)
+        return group.call(method, argument)  # type: ignore[no-any-return]
+
+    with contextlib.nullcontext() if is_replicated else raycons.FakeClock(shop):
+        call("reserve", Order(1))
+        call("reserve", order := Order(2))
+        with pytest.raises(BadArgument, match=r"cannot cancel the timer _void.* Order does not"):
+            call("pay", order)
+        call("pay_number", 1)
+        call("pay_number", 1)  # the object's own order has no timer, which is no mistake
+        call("reserve", Order(1))
+        with pytest.raises(BadArgument, match="cannot replace the timer _void"):
+            call("reserve", order)
+    assert [each.status()["timers"] for each in group.machines] == [2 * is_replicated] * 2
 
 
 def test_a_plain_instance_runs_its_timers_with_a_fake_clock() -> None:

@@ -87,12 +87,26 @@ ITEM = "class Item:\n    def kind(self): return {!r}\n"
 # --- names that are gone --------------------------------------------------------------------------
 
 
-def test_a_renamed_member_keeps_its_value_and_its_field_is_named(run: Run) -> None:
+def test_a_member_becomes_another_one_only_through_an_alias(run: Run) -> None:
     old = run(enum_of("WAITING", "DONE"))
-    group = holding(old.Shop, [old.State.DONE])
+    group, source = holding(old.Shop, [old.State.DONE]), enum_of("WAITING", "FINISHED")
+    with pytest.raises(BadArgument, match=r"Shop\.kept .* would become .* `DONE = FINISHED`"):
+        group.install(run(source).Shop, 1)
+    assert kept(group) == "[<State.DONE: 2>]"
+    assert group.install(run(f"{source}    DONE = FINISHED\n").Shop, 1) == []
+    assert kept(group) == "[<State.FINISHED: 2>]"
+
+
+def test_an_upgrade_of_0_10_0_is_replayed_although_it_has_renamed_a_member(run: Run) -> None:
+    old = run(enum_of("WAITING", "DONE"))
+    group = Group(old.Shop, format=9)
+    group.call("keep", [old.State.DONE])
     warnings = group.install(run(enum_of("WAITING", "FINISHED")).Shop, 1)
     assert warnings == ["Shop.kept holds State.DONE, which is now taken for FINISHED"]
-    assert kept(group) == "[<State.FINISHED: 2>]"
+    group.format = 10
+    group.call("keep", group.objects[0].kept and None)
+    group.restart(1)
+    assert group.describe().info.version == group.machines[1].status()["version"] == 1  # type: ignore[union-attr]
 
 
 @pytest.mark.parametrize(
@@ -118,20 +132,22 @@ def test_a_stored_combination_of_flags_gains_no_flag(run: Run) -> None:
     assert kept(group) == "<Can.READ|WRITE: 3>"
 
 
+RENAMED = 'class Row(collections.namedtuple("Row", "a c")):\n    {}'
+
+
 @pytest.mark.parametrize(
-    ("new", "result", "warning"),
+    ("new", "result"),
     [
-        ('Row = collections.namedtuple("Row", "a c")', "Row(a=1, c=2)", "now taken for Row.c"),
-        ("@dataclasses.dataclass\nclass Row:\n    b: int\n    a: int", "Row(b=2, a=1)", ""),
+        (RENAMED.format("b = property(lambda it: it.c)"), "Row(a=1, c=2)"),
+        ("@dataclasses.dataclass\nclass Row:\n    b: int\n    a: int", "Row(b=2, a=1)"),
     ],
 )
-def test_a_tuple_may_rename_a_field_or_become_a_dataclass(
-    run: Run, new: str, result: str, warning: str
-) -> None:
+def test_a_tuple_may_rename_a_field_or_become_a_dataclass(run: Run, new: str, result: str) -> None:
     old = run('Row = collections.namedtuple("Row", "a b")')
     group = holding(old.Shop, old.Row(1, 2))
-    warnings = group.install(run(new).Shop, 1)
-    assert (kept(group), [warning in each for each in warnings]) == (result, [True] * bool(warning))
+    with pytest.raises(BadArgument, match=r"Row\.b is gone, and would become Row\.c"):
+        group.install(run(RENAMED.format("pass")).Shop, 1)
+    assert (group.install(run(new).Shop, 1), kept(group)) == ([], result)
 
 
 def test_a_field_whose_position_another_one_has_fails_the_upgrade(run: Run) -> None:
@@ -368,25 +384,47 @@ class Ordered(OrderedDict[str, int]):
 
 
 @pytest.mark.parametrize(
-    ("value", "lost"),
+    ("value", "name"),
     [
-        (np.zeros(2).view(Vector), "Vector.unit"),
-        (Prices(), "Prices.currency"),
-        (Forgetful(), "Forgetful.count"),
-        (Guarded(), "Guarded.lock"),
-        (Cached(), ""),
-        (Ordered(), ""),
+        (np.zeros(2).view(Vector), "unit"),
+        (Prices(), "currency"),
+        (Forgetful(), "count"),
+        (Ordered(), "count"),
     ],
 )
-def test_a_lost_field_is_named_and_the_snapshot_is_kept(value: Any, lost: str) -> None:
+def test_an_attribute_that_pickling_leaves_out_is_stored(value: Any, name: str) -> None:
+    group = Group(Holder)
+    group.call("keep", value)
+    group.call("run", lambda kept: kept.mark() or setattr(kept, "other", [kept]))
+    group.idle()
+    group.restart(1)
+    live, restored = (each.kept for each in group.objects)
+    assert getattr(restored, name) == getattr(live, name)
+    assert restored.other[0] is restored
+    status = group.machines[1].status()
+    assert status["saved_through"] > status["last_call"]
+    assert not group.describe().notices
+
+
+def test_the_initial_object_keeps_the_attribute_of_an_array() -> None:
+    holder = Holder()
+    holder.kept = np.zeros(2).view(Vector)
+    holder.kept.mark()
+    assert Group(holder).objects[0].kept.unit == "m"
+
+
+@pytest.mark.parametrize("value", [Guarded(), Cached()])
+def test_a_snapshot_that_loses_a_field_never_replaces_the_journal(value: Any) -> None:
     group = Group(Holder)
     group.call("keep", value)
     group.call("run", lambda kept: kept.mark())
     group.idle()
-    status = group.machines[0].status()
-    assert status["lost_fields"].partition(",")[0].rpartition(" ")[2] == lost
-    assert status["saved_through"] > status["last_call"]
-    assert bool(group.describe().notices) == bool(lost)
+    status, is_lost = group.machines[0].status(), type(value) is Guarded
+    assert ("loses or changes Guarded.lock" in status["lost_fields"]) == is_lost
+    assert (status["saved_through"] < status["last_call"]) == is_lost
+    assert bool(group.describe().notices) == is_lost
+    group.restart(0)
+    assert hasattr(group.objects[0].kept, "lock") == is_lost
 
 
 def test_a_class_attribute_may_be_replaced_by_a_function_or_deleted(run: Run) -> None:

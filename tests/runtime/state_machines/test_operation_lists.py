@@ -111,8 +111,12 @@ TRAITS = {
     "Fetched": "",
     "RunTimer": "",
     "LastCheckpoint": "",
+    "Results": "",
+    "CopyPart": "",
+    "StoppingDivergence": "",
 }
-FROM_MEMBERS = {"Digests", "Divergence"}  # no client estimates their size
+# No client estimates their size.
+FROM_MEMBERS = {"Digests", "Divergence", "Results", "CopyPart", "StoppingDivergence"}
 
 
 def example(kind: type) -> Any:

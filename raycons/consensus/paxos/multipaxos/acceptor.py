@@ -177,7 +177,7 @@ class Acceptor:
             # If the hard state has changed, the reply waits for a write that includes `commit`.
             state.commit if state.outbox.hard_state_dirty else state.durable_commit,
             state.log.last_index,
-            state.newest_version,
+            state.versions.offered,
             state.outbox.sync_s(now),
             self._isolation.volunteer,
         )

@@ -7,6 +7,7 @@ latest renewal of either after the loss of all disks.
 import msgspec
 
 from raycons.consensus.contract import Entry, EntryKind
+from raycons.runtime.member.serving.applier import command_of
 from raycons.runtime.state_machines.kv.coordination import RenewLeases
 from raycons.runtime.state_machines.sessions.commands import (
     Execute,
@@ -23,7 +24,7 @@ def is_housekeeping(entry: Entry) -> bool:
     if entry.kind != EntryKind.COMMAND:
         return True
     try:
-        command = _decode_command(entry.data)
+        command = _decode_command(command_of(entry).data)
         if isinstance(command, Execute | InternalCommand):
             _decode_renewals(command.body)
     except msgspec.DecodeError, RecursionError:

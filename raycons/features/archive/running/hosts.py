@@ -47,6 +47,7 @@ from raycons.runtime.member.replay import in_pieces
 from raycons.runtime.member.serving.archiving import Link
 from raycons.runtime.member.spec import with_run, without_run
 from raycons.runtime.member.storage.layout import EMPTY
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT
 from raycons.runtime.store.host import default_root
 
 SLOW_HOSTS_S = 30.0  # the longest wait for hosts with disks, and at most half of the timeout
@@ -239,6 +240,8 @@ class RayHosts:
             self._pieces = in_pieces(records, LOADED_PIECE_BYTES)
             self.progress = Progress("loads the members", total_bytes=self.progress.total_bytes)
             seed = seed._replace(source=ray.get_runtime_context().current_actor, base=base)
+            if settings.state_machine and self._scratch.version < STAMPED_FORMAT:
+                seed = seed._replace(has_older_object=True)
         check_protocol(settings.protocol)
         await _answer(request.supervisor.halt.remote())
         await call_in_thread(kill_programs, self._name)  # they could only wait for earlier members

@@ -38,6 +38,7 @@ class Scratch:
     replay: Replay  # use it only in `run`
     settings: ClusterSettings  # of the cluster that wrote the snapshot
     made_at: float  # of the snapshot, in seconds since 1970
+    version: int  # the newest format of commands so far
 
     def __init__(self, parent: Path) -> None:
         self._parent = parent
@@ -58,7 +59,7 @@ class Scratch:
                 f"{FORMAT}.{OBJECT_VERSION}"
             )
         self.settings = decode_settings(snapshot.settings.encode())
-        self.made_at = snapshot.made_at
+        self.made_at, self.version = snapshot.made_at, snapshot.commands
         await self.run(self._open, snapshot.base)
 
     async def add(self, pieces: Sequence[bytes]) -> None:
@@ -88,6 +89,7 @@ class Scratch:
     def _apply(self, entries: Sequence[Entry]) -> None:
         for entry in entries:
             self.replay.apply(entry)
+            self.version = max(self.version, entry.version)
 
     def _close(self) -> None:
         if self._store is not None:

@@ -15,9 +15,9 @@ from raycons.lab.experiments.objects.workload import ObjectWorkload
 from raycons.lab.experiments.verdict import Verdict
 from raycons.runtime.objects.digests import field_digests
 from raycons.runtime.objects.outcomes import CallerClasses
+from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv.objects import (
     Call,
-    Install,
     Query,
     RunTimer,
     Status,
@@ -52,7 +52,7 @@ def judge_object(
         blocked = BlockedWaiters(
             waiting if len(steps) == len(ordered) else [], calls, now, describe
         )
-        _repeat(workload.install, steps, describe, deadline, remarks, blocked)
+        _repeat(workload.installed, steps, describe, deadline, remarks, blocked)
         if found := max((copy.divergence for copy in reports.copies), key=len, default=""):
             raise Finding("equal copies", f"{found[0].upper()}{found[1:]}.")
     except Finding as raised:
@@ -80,7 +80,7 @@ def _is_call(step: Step) -> bool:
 
 
 def _repeat(
-    install: Install,
+    installed: Record,
     steps: list[Step],
     describe: Describe,
     deadline: float,
@@ -88,14 +88,14 @@ def _repeat(
     blocked: BlockedWaiters,
 ) -> None:
     """Run the steps on plain instances. Raises the Finding of the first step that is at fault."""
-    quick = Specification(install, describe)
+    quick = Specification(installed, describe)
     try:
         quick.run(steps, range(0), deadline, blocked.observe)
     except Finding:
         if quick.agreed < quick.position:
             with contextlib.suppress(TimeoutError):  # the later finding is true as well
                 careful = range(quick.agreed, quick.position + 1)
-                Specification(install, describe).run(steps[: careful.stop], careful, deadline)
+                Specification(installed, describe).run(steps[: careful.stop], careful, deadline)
         raise
     finally:
         remarks += quick.remarks.values()

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from raycons.lab.experiments.calls import MethodCall
 from raycons.lab.experiments.objects.reports import TIMER, AppliedCall, CopyState, ObjectReports
+from raycons.runtime.objects.saving.comparison import ADVICE
 from raycons.runtime.state_machines.kv.objects import RunTimer
 
 
@@ -28,6 +29,7 @@ class Step(NamedTuple):
     id: int  # of the call, or of the last call before it
     time_us: int
     what: MethodCall | CopyState
+    stamp: bytes = b""
 
     @property
     def place(self) -> tuple[int, bool]:
@@ -43,19 +45,19 @@ def log_order(
 ) -> list[Step]:
     """The steps in order. Raises Finding if they have none, or if it contradicts real time."""
     applied = {each for each in reports.applied if each.number < len(calls)}
-    steps = [Step(copy.id, 0, copy) for copy in reports.copies]
+    steps = [Step(copy.id, 0, copy) for copy in reports.copies if not copy.divergence]
     for number, call in enumerate(calls):
-        if call.ok and (outcome := call.outcome):
+        if call.ok and (outcome := call.outcome) and ADVICE not in outcome.text:  # not stopped
             if call.is_write:
-                applied.add(AppliedCall(outcome.id, outcome.time_us, number))
+                applied.add(AppliedCall(outcome.id, outcome.time_us, number, outcome.stamp))
             else:
-                steps.append(Step(outcome.id, outcome.time_us, call))
+                steps.append(Step(outcome.id, outcome.time_us, call, outcome.stamp))
     by_id: dict[int, int] = {}
     numbers: set[int] = set()
-    for id, time_us, number in sorted(applied):
+    for id, time_us, number, stamp in sorted(applied):
         if number == TIMER:
             timer = MethodCall(0, -math.inf, "call", "a timer", request=RunTimer())
-            steps.append(Step(id, time_us, timer))
+            steps.append(Step(id, time_us, timer, stamp))
             continue
         call = calls[number]
         if by_id.setdefault(id, number) != number:
@@ -67,7 +69,7 @@ def log_order(
             explanation = f"{describe(call)} was applied, although it raised {call.error}."
             raise Finding("linearizability", explanation)
         numbers.add(number)
-        steps.append(Step(id, time_us, call))
+        steps.append(Step(id, time_us, call, stamp))
     steps.sort(key=lambda step: step.place)
     _check_real_time(steps, describe)
     return steps

@@ -8,8 +8,11 @@ import contextlib
 from collections import deque
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from raycons.runtime.objects.digests import field_digests
 from raycons.runtime.objects.machine import ObjectMachine
+from raycons.runtime.objects.running.instance import Instance
 from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv.objects import Call, CallOutcome, RunTimer
 
@@ -22,6 +25,7 @@ class AppliedCall(NamedTuple):
     id: int
     time_us: int
     number: int  # in the workload, or TIMER
+    stamp: bytes  # of its entry
 
 
 class CopyState(NamedTuple):
@@ -58,10 +62,14 @@ class ReportingMachine(ObjectMachine):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self._unreported: deque[Record] = deque()  # a replay adds them on another thread
+        self.copy.on_call, self._host.reveals_stamps = self._unreported.append, True
+        self._differing: CopyState | None = None  # another member's copy soon replaces it
 
-    def _execute(self, record: Record, revision: int) -> list[CallOutcome]:
-        self._unreported.append(record)
-        return super()._execute(record, revision)
+    def _run(self, record: Record, revision: int) -> list[CallOutcome]:
+        copy = self.copy
+        if copy.comparison.differs and self._differing is None and copy.instance is not None:
+            self._differing = CopyState("", copy.changed, revision, digests_of(copy.instance), "")
+        return [replace(each, stamp=record.stamp) for each in super()._run(record, revision)]
 
     def report(self, member: str, *, with_copy: bool) -> ObjectReports:
         """The calls since the last report."""
@@ -69,20 +77,26 @@ class ReportingMachine(ObjectMachine):
         while self._unreported:
             record = self._unreported.popleft()
             news.applied.update(
-                AppliedCall(id, record.time_us, int(call.arguments.rpartition(b"#")[2]))
+                AppliedCall(
+                    id, record.time_us, int(call.arguments.rpartition(b"#")[2]), record.stamp
+                )
                 for id, call in enumerate(record.operations, record.id)
                 if type(call) is Call
             )
             if type(record.operations[0]) is RunTimer:
-                news.applied.add(AppliedCall(record.id, record.time_us, TIMER))
-        if with_copy and self._is_restored() and self.instance is not None:
-            fields, divergence = digests_of(self.instance.value), self.status()["divergence"]
-            news.copies.append(CopyState(member, self.changed, self.revision, fields, divergence))
+                news.applied.add(AppliedCall(record.id, record.time_us, TIMER, record.stamp))
+        if with_copy and self._differing is not None:
+            news.copies.append(self._differing._replace(member=member))
+        if with_copy and self.lifecycle.advance() and self.instance is not None:
+            fields, copy = digests_of(self.instance), self.copy
+            news.copies.append(
+                CopyState(member, copy.changed, self.revision, fields, copy.divergence)
+            )
         return news
 
 
-def digests_of(value: object) -> dict[str, int]:
+def digests_of(instance: Instance) -> dict[str, int]:
     """The digest of each field; none if the object refuses to be pickled."""
-    with contextlib.suppress(Exception):
-        return field_digests(value).fields
+    with contextlib.suppress(Exception), instance.table.running(only_reads=True):
+        return field_digests(instance.value).fields
     return {}

@@ -12,7 +12,7 @@ import contextlib
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, cast
 
 from raycons.lab.experiments.calls import MethodCall
 from raycons.lab.experiments.objects.order import Describe, Finding, Step
@@ -23,6 +23,8 @@ from raycons.runtime.objects.images import SnapshotError
 from raycons.runtime.objects.outcomes import CallerClasses, result_of
 from raycons.runtime.objects.process.host import Host
 from raycons.runtime.objects.running.instance import Instance
+from raycons.runtime.objects.saving.comparison import ADVICE
+from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv.objects import (
     Call,
     CallOutcome,
@@ -38,17 +40,23 @@ LATER_COMPARISONS = 50
 MAX_RAISES = 100  # of each exception in each method, that are examined for a change
 MAX_CONDITIONS = 200  # likewise, the calls of each method that has a condition
 
-ADVICE = (
-    "A method must not depend on the clock, random numbers, I/O, addresses or the order of a set; "
-    "see raycons.current_call()."
-)
+
+class _RepeatingHost(Host):
+    """Gives a query the stamp that it had on its member."""
+
+    query_stamp = b""
+
+    def stamp(self) -> bytes:
+        return self.query_stamp
 
 
 class Specification:
     """One pass over the steps."""
 
-    def __init__(self, install: Install, describe: Describe) -> None:
-        self.plain, self._twin, self._restored = (Instance.create(install, Host()) for _ in "123")
+    def __init__(self, installed: Record, describe: Describe) -> None:
+        install, self._host = cast(Install, installed.operations[0]), _RepeatingHost()
+        instances = (Instance.create(install, installed, self._host) for _ in "123")
+        self.plain, self._twin, self._restored = instances
         self.remarks: dict[str, str] = {}  # by method
         self.position = 0  # of the current step
         self.agreed = 0  # the instances were equal before the step at this position
@@ -71,13 +79,13 @@ class Specification:
         """
         stride = len(steps) // LATER_COMPARISONS + 1
         last: MethodCall | None = None  # since the last comparison
-        for self.position, (id, time_us, what) in enumerate(steps):
+        for self.position, (id, time_us, what, stamp) in enumerate(steps):
             if time.monotonic() > deadline:
                 raise TimeoutError
             if isinstance(what, MethodCall):
                 observe(self.plain, what)
                 self._examine_condition(what, is_careful=self.position in careful)
-                self._execute(last := what, id, time_us)
+                self._execute(last := what, id, time_us, stamp)
             is_due = self.position < FIRST_STEPS or self.position in careful
             is_due |= isinstance(what, CopyState) or (len(steps) - 1 - self.position) % stride == 0
             if is_due and last is not None:
@@ -95,37 +103,37 @@ class Specification:
         if self._conditions[call.key] > MAX_CONDITIONS and not is_careful:
             holds(self.plain, call)  # if that changes it, it will differ from its twin
             return
-        before = digests_of(self.plain.value)
+        holds(self.plain, call)  # it may add a key to a `defaultdict`, as the call would
+        before = digests_of(self.plain)
         holds(self.plain, call)
-        if changed := _differing(before, digests_of(self.plain.value)):
+        if changed := _differing(before, digests_of(self.plain)):
             raise Finding(
                 "read-only conditions",
-                f"The condition of {self._describe(call)} changed {self._fields(changed)}. The "
-                "leader checks it more often than the other members, so the copies differ.",
+                f"The condition of {self._describe(call)} changes {self._fields(changed)} each "
+                "time. The leader must rebuild its copy whenever it has checked it.",
             )
 
     # --- results ----------------------------------------------------------------------------------
 
-    def _execute(self, call: MethodCall, id: int, time_us: int) -> None:
+    def _execute(self, call: MethodCall, id: int, time_us: int, stamp: bytes) -> None:
         request: Any = call.request
+        self._host.query_stamp = stamp
 
         def run(instance: Instance) -> CallOutcome:
             if type(request) is Call:
-                return instance.call_all([request], id, time_us)[0]
+                return instance.call_all([request], id, time_us, stamp)[0]
             if type(request) is RunTimer:
-                timer, (status, value, text) = instance.run_timer(id, time_us)
+                timer, (status, value, text) = instance.run_timer(id, time_us, stamp)
                 call.key = f"the timer {timer.method}" if timer else call.key
                 return CallOutcome(0, id, time_us, value, 0, status, text)
-            if not instance.context.id:  # before the first call, it sees the installation
-                instance.context.id, instance.context.time_us = id, time_us
-            return instance.query(request)
+            return instance.query_all([request], time_us)[0]
 
         expected = run(self.plain)
         if not call.is_write:
             again = run(self.plain)
         elif expected.status is Status.RAISED and self._examines(call, expected):
-            before, again = digests_of(self._twin.value), run(self._twin)
-            if changed := _differing(before, digests_of(self._twin.value)):
+            before, again = digests_of(self._twin), run(self._twin)
+            if changed := _differing(before, digests_of(self._twin)):
                 self.remarks[call.key] = (
                     f"{self._describe(call)} changed {self._fields(changed)} and then "
                     f"{self._text(expected)}. The change remains: validate before changing a field."
@@ -152,7 +160,7 @@ class Specification:
                 "linearizability",
                 f"{self._describe(call)} {self._text(call.outcome)}, but on a plain {self._name} "
                 f"with the same calls before, it {self._text(expected)}. Unless the protocol is at "
-                "fault, the method depends on its process, as the order of a set of strings does.",
+                "fault, the method depends on its process, as the order of a set literal does.",
             )
 
     def _examines(self, call: MethodCall, raised: CallOutcome) -> bool:
@@ -184,8 +192,8 @@ class Specification:
     # --- states -----------------------------------------------------------------------------------
 
     def _compare_instances(self, call: MethodCall) -> None:
-        fields = digests_of(self.plain.value)
-        if names := _differing(fields, digests_of(self._twin.value)):
+        fields = digests_of(self.plain)
+        if names := _differing(fields, digests_of(self._twin)):
             if call.is_write:
                 raise Finding(
                     "determinism",
@@ -197,7 +205,7 @@ class Specification:
                 f"The query {self._describe(call)} changed {self._fields(names)}. Only one member "
                 "runs a query, so the copies differ: remove the change, or @raycons.query.",
             )
-        if names := _differing(fields, digests_of(self._restored.value)):
+        if names := _differing(fields, digests_of(self._restored)):
             self._fail_restore(
                 f"After {self._describe(call)}, an instance that was restored from a snapshot "
                 f"differs from a plain one in {self._fields(names)}."
@@ -206,7 +214,7 @@ class Specification:
     def _restore(self, call: MethodCall) -> None:
         old = self._restored
         try:
-            self._restored = old.check_loads(old.image()[0])[0]
+            self._restored = old.check_loads(old.image()[0], self._host)[0]
         except SnapshotError as error:
             explanation = f"After {self._describe(call)}, members can take no snapshot: {error}"
             raise Finding("snapshots", explanation) from None
@@ -217,11 +225,11 @@ class Specification:
         if self._lost:
             cause = f"Pickling loses or changes {self._fields(sorted(self._lost))}."
         else:
-            cause = "A snapshot has no globals, and keeps neither addresses nor the order of a set."
+            cause = "A snapshot keeps neither addresses nor the order of a set literal."
         raise Finding("snapshots", f"{explanation} {cause}")
 
     def _compare_member(self, copy: CopyState, steps: Sequence[Step]) -> None:
-        if names := _differing(digests_of(self.plain.value), copy.fields):
+        if names := _differing(digests_of(self.plain), copy.fields):
             writes = (it.what for it in steps[self.position :: -1] if not it.place[1])
             last = next(writes, None)
             when = self._describe(last) if isinstance(last, MethodCall) else "the start"

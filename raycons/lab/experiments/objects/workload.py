@@ -25,6 +25,8 @@ from raycons.runtime.objects.code.bundles import MemberClasses, manifest_of
 from raycons.runtime.objects.code.definition import installation
 from raycons.runtime.objects.conditions import interface_of
 from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
+from raycons.runtime.state_machines.contract import OBJECT_VERSION
+from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv import objects
 from raycons.runtime.state_machines.kv.objects import CallOutcome, Status
 from raycons.util.formatting import brief
@@ -52,6 +54,8 @@ class ObjectWorkload(Workload):
         super().__init__(clients, seed, *arguments, **options)
         self.install = installation(state_machine, seed=seed % 2**63)
         self.first_revision = 0  # the one that the installation has taken
+        self.installed = Record(0, 0, [self.install], OBJECT_VERSION)
+        self._writing: set[str] = set()  # the queries that have changed the object
         self.waiting: dict[int, MethodCall] = {}  # the last attempts, by the id of their question
         self._waiting_counts: Counter[int] = Counter()  # by client
         self._questions = count(1)
@@ -78,6 +82,8 @@ class ObjectWorkload(Workload):
         def done(outcome: Outcome | CallOutcome) -> None:
             if isinstance(outcome, CallOutcome):
                 self.first_revision = outcome.revision
+                place = {"id": outcome.id, "time_us": outcome.time_us, "stamp": outcome.stamp}
+                self.installed = replace(self.installed, **place)
                 Workload.start(self, scheduler, connections, while_busy)
             elif not self._is_stopped:
                 scheduler.after(ASK_AGAIN_S, send, None)
@@ -105,7 +111,7 @@ class ObjectWorkload(Workload):
                 f"calls returned {len(data):,} bytes of arguments for {method}, but the limit is "
                 f"{self._max_bytes:,}"
             )
-        if method in queries:
+        if method in queries and method not in self._writing:
             query, level = objects.Query(method, data), self._read_level
             return MethodCall(client, start_s, "query", method, read_level=level, request=query)
         request = objects.Call(method, numbered(data, len(self.calls)))
@@ -113,6 +119,12 @@ class ObjectWorkload(Workload):
 
     def _end(self, call: Call, outcome: Outcome | CallOutcome) -> None:
         assert isinstance(call, MethodCall)
+        if isinstance(outcome, CallOutcome) and outcome.value == objects.WRITES:
+            self._writing.add(call.key)
+            number = next(at for at in reversed(range(len(self.calls))) if self.calls[at] is call)
+            data = cast(objects.Query, call.request).arguments
+            call.op, call.request = "call", objects.Call(call.key, numbered(data, number))
+            return self._scheduler.after(0.0, self._ask_again, call)
         if isinstance(outcome, CallOutcome):
             if outcome.status not in (Status.BUSY, Status.NO_METHOD):
                 call.outcome, outcome = outcome, self._raised(call.key, outcome)

@@ -8,10 +8,13 @@ from raycons.lab.simulation.mutants.registry import mutant
 from raycons.lab.simulation.processes.read_levels import ReadLevelShares
 from raycons.lab.simulation.scenario import Scenario
 from raycons.runtime.member.process.object_upkeep import ObjectUpkeep
+from raycons.runtime.objects.code.member_code import MemberCode
+from raycons.runtime.objects.determinism.sources import Sources
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.objects.process.deaths import DeathRecord
 from raycons.runtime.objects.process.skips import Skips
 from raycons.runtime.objects.running.instance import Instance
+from raycons.runtime.objects.running.queries import Queries
 from raycons.runtime.objects.running.timers import Timers
 from raycons.runtime.objects.running.waiters import Waiters
 from raycons.runtime.objects.versions import upgrades
@@ -63,8 +66,8 @@ def object_kept_after_a_transfer(patch: Patch) -> None:
     """A member that installs the leader's state keeps its own copy of the object."""
     patch.edit(
         ObjectMachine.load,
-        "self._load_journal()",
-        "self._journal.load() if self.instance else self._load_journal()",
+        "self.lifecycle.load()",
+        "self._journal.load() if self.instance else self.lifecycle.load()",
     )
 
 
@@ -77,7 +80,20 @@ def class_attributes_not_restored(patch: Patch) -> None:
 @mutant("a member that is restoring has no state to read", session_queries)
 def query_during_the_restore(patch: Patch) -> None:
     """A member answers queries before it has replayed its journal."""
-    patch.edit(ObjectMachine._answer_all, " if is_restored else ", " if True else ")
+    patch.edit(Queries._answer_all, " if self._may_answer() else ", " if True else ")
+    patch.edit(Queries._answer, "self._lifecycle.phase is not READY", "False")
+
+
+@mutant("a copy is a function of its snapshot and journal")
+def query_leaves_a_trace(patch: Patch) -> None:
+    """A member keeps the copy that a query has changed."""
+    patch.edit(Queries.rebuild, "self._lifecycle.invalidate()", "pass")
+
+
+@mutant("raycons 0.10.0")
+def globals_not_in_the_snapshot(patch: Patch) -> None:
+    """A restored copy has the global variables of the installed code."""
+    patch.edit(MemberCode.changed_attributes, "if with_variables:", "if False:")
 
 
 # --- calls ----------------------------------------------------------------------------------------
@@ -93,8 +109,22 @@ def seed_lost_in_the_snapshot(patch: Patch) -> None:
 def time_not_in_the_journal(patch: Patch) -> None:
     """Calls that a member replays see another time."""
     patch.edit(
-        Journal.append, "_encode(record)", "_encode(Record(record.id, 0, record.operations))"
+        Journal.append, "_encode(record)", "_encode(msgspec.structs.replace(record, time_us=0))"
     )
+
+
+@mutant("the date and the seed are part of the replicated state")
+def stamp_not_in_the_journal(patch: Patch) -> None:
+    """Calls that a member replays see another date, and draw other ids."""
+    patch.edit(
+        Journal.append, "_encode(record)", '_encode(msgspec.structs.replace(record, stamp=b""))'
+    )
+
+
+@mutant("the date never goes back")
+def date_follows_a_slow_clock(patch: Patch) -> None:
+    """Calls get the date of a new leader whose clock is behind."""
+    patch.edit(Sources.advance, "least_us) - id", "0) - id")
 
 
 @mutant("a session read includes the client's own writes", session_queries)

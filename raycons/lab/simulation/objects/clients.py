@@ -15,6 +15,7 @@ from raycons.runtime.member.protocol import ReadLevel
 from raycons.runtime.objects.outcomes import encode_arguments
 from raycons.runtime.state_machines.kv.commands import Put, PutDone
 from raycons.runtime.state_machines.kv.objects import (
+    WRITES,
     AwaitCondition,
     Call,
     CallOutcome,
@@ -28,7 +29,7 @@ from raycons.runtime.state_machines.kv.objects import (
 MAX_VERSION = 4  # each one adds its code to the log
 # Keys share entries with calls, and a client's checkpoint comes at any moment.
 WEIGHTS = {"deposit": 30, "draw": 15, "query": 25, "put": 6, "checkpoint": 2, "upgrade": 2}
-WEIGHTS |= {"remind": 8, "spend": 12}
+WEIGHTS |= {"remind": 8, "spend": 12, "visited": 1}
 MAX_WAITING = 4  # of one client
 QUESTION_S = 60.0
 GIVE_UP_SHARE = 0.2
@@ -94,6 +95,8 @@ class ObjectClient(WorkloadClient):
             self._deadly_at.pop()
             kind = "crash"
             hazards.deadly.add(f"{-self.id}.{self._calls + 1}")
+        if kind == "visited":
+            return Query(kind, encode_arguments(kind, (random.randrange(3),)))
         if kind in ("deposit", "draw", "crash", "remind", "spend"):
             self._calls += 1
             arguments = f"{-self.id}.{self._calls}", random.randrange(3), random.randint(-1, 9)
@@ -131,7 +134,9 @@ class ObjectClient(WorkloadClient):
             self._is_attached |= type(request) is Install
             if type(request) is Call:
                 self.last_write_began = max(self.last_write_began, began)
-            if type(request) in (Call, Query) and result.status is not Status.BUSY:
+            if type(request) is Query and request.method == "visited":
+                self._counts["queries that wrote"] += result.value == WRITES
+            elif type(request) in (Call, Query) and result.status is not Status.BUSY:
                 self._check(request, result, least)
         if is_outcome and is_waiting(result) and (has_waited or self.waiting < MAX_WAITING):
             self.waiting += 1

@@ -14,6 +14,12 @@ class Died(StoreError):
     """Ends a simulated process, which then restarts."""
 
 
+def check_dates(last_us: int, date_us: int) -> None:
+    """A call has read the date."""
+    if date_us <= last_us:
+        raise Violation("dates-increase", f"the date went from {last_us} to {date_us}")
+
+
 def enter(token: str) -> None:
     """A member begins the call with this token."""
     if (id := current_call()._id) in dropped:

@@ -35,6 +35,10 @@ class SimulatedHost(Host):
         """See Host."""
         self._deaths.resume(self.stops.pop(id))
 
+    def stamp(self) -> bytes:
+        """See Host."""
+        return self._member.stamp()
+
     def start(self, work: Callable[[], None]) -> None:
         """See Host."""
         self._pending.append(work)

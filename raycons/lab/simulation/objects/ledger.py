@@ -1,5 +1,8 @@
 """The simulated user's program. `model.load_ledger` runs this file once for each version."""
 
+import time
+import uuid
+from collections import defaultdict
 from typing import Any
 from zlib import crc32
 
@@ -8,10 +11,11 @@ from raycons.runtime.objects.calls import current_call, query
 from raycons.runtime.objects.conditions import when
 
 VERSION = 0
+draws = 0
 
 
 class Ledger:
-    """It has what a careless snapshot loses: shared parts, a cycle and a class attribute."""
+    """It has what a careless snapshot loses: shared parts, a cycle, a class attribute, a global."""
 
     calls = 0
 
@@ -21,6 +25,8 @@ class Ledger:
         self.notes: set[int] = set()
         self.checksum = 0  # of all calls, in their order
         self.credits = 0
+        self.date_us = 0
+        self.visits: dict[int, int] = defaultdict(int)
 
     def deposit(self, token: str, account: int, amount: int) -> list[int]:
         """Its effect depends on the version, and it changes the object before it raises."""
@@ -32,9 +38,12 @@ class Ledger:
 
     def draw(self, token: str, count: int, _: int) -> tuple[int, float, int]:
         """Use time and chance, and let the object grow or shrink."""
-        call = current_call()
+        global draws
+        call, last_us, self.date_us = current_call(), self.date_us, time.time_ns() // 1000
+        draws += 1
         self.notes = {call.random.getrandbits(30) for _ in range(20 * count)}
-        self._record(token, call.time)
+        self._record(token, call.time, self.date_us, uuid.uuid4(), draws)
+        hazards.check_dates(last_us, self.date_us)
         return call.index, call.time, sum(self.notes)
 
     def remind(self, token: str, slot: int, tenths: int) -> None:
@@ -66,6 +75,11 @@ class Ledger:
         self.checksum = crc32(repr(parts).encode(), self.checksum)
 
     @query
+    def visited(self, account: int) -> int:
+        """Like many a query, it adds a key that is missing."""
+        return self.visits[account]
+
+    @query
     def summary(self) -> tuple[int, ...]:
         """The whole state."""
         is_linked = self.links[0] is self
@@ -77,6 +91,7 @@ class Ledger:
             sum(self.notes),
             *self.balances,
             self.credits,
+            len(self.visits),
         )
 
     def __upgrade__(self, old_version: int) -> None:

@@ -5,6 +5,7 @@
     dropped-calls     no member runs a call once its `Skip` is committed (see `hazards`)
     timers            each runs once, in order, never early, and at last; as on the instance
     waiters           in the end, no caller waits whose condition holds
+    dates-increase    each call reads a later date, although the leaders' clocks differ
     no-false-alarm    members neither report a divergence nor fail to take a snapshot
 
 The first member to apply a call also runs it on the instance. The clients' invariants have the same
@@ -16,7 +17,8 @@ import inspect
 import pickle
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import cache, partial
 from types import CodeType
 from typing import Any, cast
@@ -26,7 +28,9 @@ from msgspec.structs import replace
 from raycons.lab.simulation.objects import hazards, ledger
 from raycons.lab.simulation.world import Violation
 from raycons.runtime.objects.calls import CallContext
-from raycons.runtime.objects.code.definition import installation
+from raycons.runtime.objects.code.definition import Definition
+from raycons.runtime.objects.determinism.sources import Sources, StoredSources
+from raycons.runtime.objects.determinism.substitutes import using
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
@@ -53,7 +57,7 @@ def load_ledger(version: int) -> Any:
 @cache
 def install_of(version: int) -> Install:
     """The operation that installs this version."""
-    install = installation(load_ledger(version), version, SEED)
+    install = Definition(load_ledger(version), version, SEED, is_reproducible=True).first.operation
     return replace(install, info=replace(install.info, file=""))
 
 
@@ -63,12 +67,12 @@ class PlainTimers:
     def __init__(self) -> None:
         self.due_us: dict[tuple[str, tuple[Any, ...]], int] = {}  # in the order of their setting
 
-    def set(self, owner: Any, method: Any, due_us: int, arguments: tuple[Any, ...]) -> None:
+    def set(self, owner: Any, method: Any, due_us: int, arguments: tuple[Any, ...], _: Any) -> None:
         """See Timers."""
         self.cancel(owner, method, arguments)
         self.due_us[method.__name__, arguments] = due_us
 
-    def cancel(self, _: Any, method: Any, arguments: tuple[Any, ...]) -> None:
+    def cancel(self, _: Any, method: Any, arguments: tuple[Any, ...], __: Any = None) -> None:
         """See Timers."""
         self.due_us.pop((method.__name__, arguments), None)
 
@@ -93,6 +97,8 @@ class ObjectModel:
         self._counts = counts
         self._object: Any = None
         self._last_id = 0
+        self._context = CallContext(seed=SEED)
+        self._sources = Sources(self._context, StoredSources(0, 0.0))
         self._ids = [0]  # of the operations that have changed the object, or could have
         self._results: dict[int, Any] = {}
         self._applied: dict[Call, int] = {}
@@ -110,8 +116,7 @@ class ObjectModel:
         for id, operation in enumerate(record.operations, record.id):
             if id > self._last_id:
                 self._last_id = id
-                context = CallContext(id, record.time_us, SEED)
-                with context.allow_timers(self._object, cast(Any, self.timers)):
+                with self._running(record, id):
                     if isinstance(operation, Call) and id in hazards.dropped:
                         self._drop(id, operation)
                     elif isinstance(operation, Call):
@@ -122,6 +127,16 @@ class ObjectModel:
                         self._run(id, partial(self._install, operation.info.version))
             if id in self._results and outcomes[id - record.id].status is not Status.DEFERRED:
                 self._compare(who, self._results[id], outcomes[id - record.id])
+
+    @contextmanager
+    def _running(self, record: Record, id: int) -> Iterator[None]:
+        operation, context = record.operations[0], self._context
+        is_new = isinstance(operation, Install) and operation.info.version > self.version
+        if is_new or isinstance(operation, Call | RunTimer):
+            self._sources.advance(record.stamp, id, record.time_us)
+            context.id, context.time_us = id, record.time_us
+        with context.allow_timers(self._object, cast(Any, self.timers)), using(self._sources):
+            yield
 
     def _call(self, id: int, call: Call) -> None:
         if call in self._applied:
@@ -160,6 +175,7 @@ class ObjectModel:
         kind = load_ledger(version)
         new = kind() if self._object is None else copy.deepcopy(self._object)
         if self._object is not None:
+            kind.draw.__globals__["draws"] = new.draw.__globals__["draws"]
             kind.calls, new.__class__ = new.calls, kind
             self._counts["upgrades tried"] += 1
             new.__upgrade__(self.version)

@@ -72,7 +72,7 @@ class Operator:
         return all(
             host.is_alive
             and (stopped := host.stopped) is not None
-            and stopped.id == id > max(machine.changed, host.progress[FINISHED])
+            and stopped.id == id > max(machine.copy.changed, host.progress[FINISHED])
             for _, machine, host, _ in map(self._copies.__getitem__, listed)
         )
 

@@ -28,6 +28,7 @@ from raycons.runtime.member.storage.state import WriteBehindState
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.objects.process import deaths
 from raycons.runtime.objects.process.host import Host
+from raycons.runtime.objects.running.lifecycle import READY
 from raycons.runtime.state_machines import journal
 from raycons.runtime.state_machines.contract import (
     OBJECT_VERSION,
@@ -54,6 +55,7 @@ EXPECTED_EVENTS = (
     "hosts fixed",
     "members that joined after a skip",
     "objects restored",
+    "queries that wrote",
     "result BUSY",
     "result DEFERRED",
     "result OutcomeUnknown",
@@ -160,7 +162,7 @@ class ObjectRun(LogRun):
 
         def apply_and_check(command: Command, tell: Notify | None = None) -> bytes:
             answer = apply(command, tell)
-            if not machine.is_replaying:
+            if machine.lifecycle.phase is READY:
                 self.model.check_copy(who, machine, command.index)
                 follows_skip = any(
                     0 <= command.index - at // MAX_PER_STEP < 2 for at in hazards.dropped

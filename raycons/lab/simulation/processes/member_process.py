@@ -7,7 +7,7 @@ clients the members' addresses.
 
 from collections import Counter
 from collections.abc import Callable
-from functools import partial
+from functools import cached_property, partial
 from random import Random
 from typing import Any
 
@@ -24,6 +24,7 @@ from raycons.runtime.member.engine import Engine, bootstrap
 from raycons.runtime.member.links import PeerLinks
 from raycons.runtime.member.serving.pacing import CLIENT_BYTES
 from raycons.runtime.member.storage.peers import PeerTable
+from raycons.runtime.stamps import SEED_BYTES, make_stamp
 from raycons.runtime.state_machines.contract import Machine, State
 from raycons.runtime.store.incarnations import Incarnation, record_opening
 from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, Address, ClientId, Greeting
@@ -34,6 +35,8 @@ CLUSTER = "simulated"
 Event = Callable[[float], None]  # takes the process's time
 MakeMachine = Callable[[State], Machine]
 EventCounter = Callable[[str, dict[str, Any]], None]
+
+FIRST_DATE_S = 1_800_000_000
 
 
 class MemberProcess:
@@ -146,7 +149,16 @@ class MemberProcess:
             random=random,
             now=self.now,
             version=self._scenario.version,
+            stamp=self.stamp,
         )
+
+    def stamp(self) -> bytes:
+        """That of an entry. The members' dates differ by minutes, as their clocks do."""
+        return make_stamp(round((FIRST_DATE_S + self.now) * 1e6), self._seeds.randbytes(SEED_BYTES))
+
+    @cached_property
+    def _seeds(self) -> Random:
+        return self._world.random(f"seeds {self.address}")
 
     def _make_greeting(self, opening: Incarnation) -> Greeting:
         return Greeting(

@@ -6,6 +6,8 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, 
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role, duties
 from raycons.consensus.shapes import renumbered
 from raycons.errors import ClusterError, MembersMissing
@@ -23,7 +25,7 @@ from raycons.runtime.cluster.supervision.initial_state import InitialState, load
 from raycons.runtime.cluster.supervision.placement import spread_replicas
 from raycons.runtime.member.spec import MemberInfo, MemberState
 from raycons.runtime.member.storage.layout import LogBase
-from raycons.runtime.state_machines.contract import newest_version
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT, newest_version
 from raycons.runtime.transport.contract import Address, PeerId
 
 log = logging.getLogger(__name__)
@@ -74,6 +76,8 @@ async def create_cluster(
             await load_backup(actors, [id for id in ids if founders[id].applies], seed)
             base = (seed.base,)
         configuration = initial_configuration(made, cluster_spec.settings)
+        if seed is not None and seed.has_older_object:
+            configuration = replace(configuration, version=STAMPED_FORMAT - 1)
         enough: Callable[[Collection[PeerId]], bool] = partial(has_quorum, configuration)
         if cluster_spec.settings.roles is not None:
             enough = bool  # a few may be enough to acknowledge a write; missing ones are replaced

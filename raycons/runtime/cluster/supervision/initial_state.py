@@ -27,9 +27,13 @@ class InitialState(NamedTuple):
     )
     base: LogBase  # the last log entry that the state includes
     link: Link | None = None  # to the cluster's archive; with it, `source` may be None
+    # Whether it has an object from before format 10. That may need another Python, and so the
+    # release that has stored it, so the group begins with format 9.
+    has_older_object: bool = False
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return InitialState, tuple(self) if self.link else self[:2]  # as earlier releases have it
+        given = 4 if self.has_older_object else 3 if self.link else 2
+        return InitialState, self[:given]  # as earlier releases have it
 
 
 async def load_backup(actors: MemberActors, ids: Iterable[PeerId], seed: InitialState) -> None:

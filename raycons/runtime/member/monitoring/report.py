@@ -121,7 +121,7 @@ def replica_status(replica: Replica, now: float) -> dict[str, Any]:
         "configuration_index": replica.configuration_index,
         "configuration": msgspec.to_builtins(configuration),  # `msgspec.convert` restores it
         "group_version": configuration.version,
-        "newest_version": replica.newest_version,
+        "newest_version": replica.versions.newest,
         "joint": configuration.joint,
         "members": [_describe_peer(peer) for peer in configuration.peers],
         "followers": {

@@ -6,12 +6,14 @@ from random import Random
 
 import msgspec
 
+from raycons.consensus.contract import EntryKind
 from raycons.runtime.member.engine import Engine
+from raycons.runtime.member.serving.applier import command_of
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.objects.process.host import Host
 from raycons.runtime.state_machines.kv.decoding import MALFORMED
-from raycons.runtime.state_machines.kv.formats import AnyOperations
-from raycons.runtime.state_machines.kv.objects import Checkpoint, ObjectOperation, Skip
+from raycons.runtime.state_machines.kv.formats import AnyOperation, AnyOperations
+from raycons.runtime.state_machines.kv.objects import Checkpoint, Skip
 from raycons.runtime.state_machines.sessions import InternalCommand
 
 UPKEEP_S = 0.25
@@ -45,6 +47,10 @@ class ObjectUpkeep:
         if now >= self._look_at:
             self._look_at = now + UPKEEP_S / 2
             self._look_ahead(engine, now)
+            # Under another Python, the user may have to return to the release that wrote the store.
+            if self._machine.instance is not None:
+                engine.replica.versions.offered = engine.replica.versions.newest
+            self._machine.group_format = engine.replica.configuration.version
             operation = self._machine.follower_operation(engine.replica.replicated_time_us(now))
             if operation is not None and self._host.stopped is None:
                 engine.propose(_command(operation), now)
@@ -62,7 +68,7 @@ class ObjectUpkeep:
         if not (engine.has_joined if host.is_joining else host.stops):
             return
         later = [*decisions(engine)]
-        is_applied = self._machine.look_ahead(later)
+        is_applied = self._machine.lifecycle.look_ahead(later)
         host.is_joining = False
         self._retry_at = (self._retry_at or now + RETRY_S) if is_applied else None
         first = host.stops.get(min(host.stops, default=0))
@@ -76,14 +82,15 @@ class ObjectUpkeep:
             engine.propose(_command(self._marker), now)
 
 
-def _command(operation: ObjectOperation) -> bytes:
+def _command(operation: AnyOperation) -> bytes:
     return _encode(InternalCommand(msgspec.Raw(_encode([operation]))))
 
 
 def decisions(engine: Engine) -> Iterator[Skip | Checkpoint]:
     """These operations in the entries that are committed, but not applied."""
     for entry in engine.unapplied:
-        if entry.data.startswith(_INTERNAL):  # most are commands of clients
+        data = command_of(entry).data if entry.kind == EntryKind.COMMAND else b""
+        if data.startswith(_INTERNAL):  # most are commands of clients
             with contextlib.suppress(*MALFORMED):
-                operations = _decode_operations(_decode_internal(entry.data).body)
+                operations = _decode_operations(_decode_internal(data).body)
                 yield from (each for each in operations if isinstance(each, Skip | Checkpoint))

@@ -12,6 +12,9 @@ from typing import cast
 from raycons.runtime.member.engine import Engine
 from raycons.runtime.member.process.object_upkeep import ObjectUpkeep
 from raycons.runtime.member.shell import EngineRunner
+from raycons.runtime.objects.code import modules
+from raycons.runtime.objects.determinism import substitutes
+from raycons.runtime.objects.determinism.mutations import watch_defaultdicts
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.objects.process.process_host import ProcessHost
 from raycons.runtime.state_machines.contract import Machine, State
@@ -31,6 +34,9 @@ class UserObject:
 
     def __init__(self, directory: Path | None) -> None:
         sys.setswitchinterval(SWITCH_S)
+        substitutes.install_for_good()
+        modules.is_lasting = True
+        watch_defaultdicts()
         self.host = ProcessHost(directory)
 
     def make_machine(

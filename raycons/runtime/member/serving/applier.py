@@ -20,7 +20,7 @@ from raycons.consensus.quorum import Index
 from raycons.runtime.member.ports import EnginePorts
 from raycons.runtime.member.serving.requests import PendingRequests
 from raycons.runtime.member.storage.replica_storage import ReplicaStorage
-from raycons.runtime.state_machines.contract import Command, Machine
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT, Command, Machine, split_stamp
 from raycons.runtime.state_machines.sessions.commands import SHARED_FORMAT
 from raycons.util.buggify import buggify
 
@@ -251,5 +251,8 @@ class Applier:
 
 def command_of(entry: Entry) -> Command:
     """An entry as its state machine gets it."""
-    retimed = type(entry) is Retimed
-    return Command(entry.index, entry.term, entry.time_us, entry.version, entry.data, retimed)
+    retimed, version = type(entry) is Retimed, entry.version
+    if version < STAMPED_FORMAT:
+        return Command(entry.index, entry.term, entry.time_us, version, entry.data, retimed)
+    data, stamp = split_stamp(entry.data)
+    return Command(entry.index, entry.term, entry.time_us, version, data, retimed, stamp)

@@ -63,7 +63,7 @@ from raycons.runtime.member.serving.requests import (
 from raycons.runtime.member.serving.streams import StateStreams
 from raycons.runtime.member.serving.window_share import WindowShare, max_frames
 from raycons.runtime.member.storage.state import WriteBehindState
-from raycons.runtime.state_machines.contract import Machine
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT, Machine, with_stamp
 from raycons.runtime.state_machines.sessions.commands import SHARED_FORMAT
 from raycons.runtime.transport.contract import ClientId
 
@@ -108,6 +108,8 @@ class ClientService:
         self.led_until = -NEVER  # if it was the leader before
         self.gathered: list[Arrival] = []  # the commands for `propose_gathered`
         self.window = WindowShare()
+        self.stamp: Callable[[], bytes] = bytes  # see `stamps`
+        self.committed = 0, 0.0  # the time of the last committed entry, and when it was committed
         self._user_code = machine.user_code()
         self._clients: set[ClientId] = set()
         self._addresses: Addresses = ()
@@ -238,12 +240,20 @@ class ClientService:
         read, lag_s, since = ready
         if self.read_pacer.sheds(client, read, now - since):
             return
+        self._note_time(now)
         body = self._machine.query(read.payload)
         if body or self._user_code is None:
             self.read_pacer.send(client, Answer(read.request, body, lag_s), now)
         else:
             reply = partial(self._answer_late, client, read.request, lag_s)
             self._user_code.query_later(read.payload, reply)
+
+    def _note_time(self, now: float) -> None:
+        if self._user_code is not None:
+            time_us = self._replica.replicated_time_us(now)
+            if self._replica.role != "leader":
+                time_us = max(time_us, self.committed[0] + int((now - self.committed[1]) * 1e6))
+            self._user_code.note_time(time_us)
 
     def _answer_late(self, client: ClientId, request: int, lag_s: float, body: bytes) -> None:
         if client in self._clients:
@@ -254,8 +264,9 @@ class ClientService:
         text = f"its limit is {self._settings.max_pending_reads} waiting reads"
         self._requests.refuse(client, read.request, RefusalCode.OVERLOADED, leader, text)
 
-    def prepare_reads(self) -> None:
+    def prepare_reads(self, now: float) -> None:
         """Prepare the answers of reads while other members confirm them."""
+        self._note_time(now)
         self._requests.prepare_reads(self._state.applied[0], self._machine.query)
 
     def _submit(self, client: ClientId, message: Submit, now: float) -> None:
@@ -304,8 +315,13 @@ class ClientService:
         """Whether several commands may share an entry of this format."""
         return version >= SHARED_FORMAT and self._max_command_bytes >= MAX_SHARED_BYTES
 
+    def stamped(self, command: bytes) -> bytes:
+        """The data of this command's entry."""
+        has_stamp = self._replica.configuration.version >= STAMPED_FORMAT
+        return with_stamp(command, self.stamp()) if has_stamp else command
+
     def _propose(self, arrivals: Sequence[Arrival], version: int, now: float) -> None:
-        outcome = self._replica.propose(entry_data(arrivals), MACHINE, version, now)
+        outcome = self._replica.propose(self.stamped(entry_data(arrivals)), MACHINE, version, now)
         if type(outcome) is EntryId:
             self._await_entry(arrivals, outcome)
         else:

@@ -37,12 +37,12 @@ _NEWER_MODULES = (b"raycons.runtime.objects.names", b"raycons.runtime.user_code"
 class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a bundle says about its code."""
 
-    versions: dict[str, tuple[str, str]] = {}  # only 0.10.0 wrote and compared these
     copied: tuple[str, ...] = ()  # installed packages that count as the program's own
     imported: str = ""  # the package of the replicated class, if it could not be copied
     imported_digest: str = ""
     decimal: dict[str, Any] = {}  # the arguments of the program's `decimal.Context`
     sources: dict[str, list[str]] = {}  # see `Outline.sources`
+    monotonic_origin_s: float = 0.0  # the date at which the program's `time.monotonic` was 0
 
 
 class MemberClasses(NamedTuple):

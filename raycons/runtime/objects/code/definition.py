@@ -11,6 +11,7 @@ import inspect
 import io
 import re
 import sys
+import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from types import ModuleType
 from typing import Any, NamedTuple
@@ -69,10 +70,19 @@ def installation(state_machine: Any, version: object = 0, seed: int = 0) -> Inst
 class Definition:
     """A class that can be replicated, with its first object. Raises BadArgument.
 
-    The constructor runs here, once, so the members begin with equal objects.
+    The constructor runs here, once, so the members begin with equal objects. It may read the
+    monotonic clock, so theirs continues from this one, unless the install `is_reproducible`.
     """
 
-    def __init__(self, state_machine: Any, version: object = 0, seed: int = 0) -> None:
+    def __init__(
+        self,
+        state_machine: Any,
+        version: object = 0,
+        seed: int = 0,
+        *,
+        is_reproducible: bool = False,
+    ) -> None:
+        self._origin_s = 0.0 if is_reproducible else time.time() - time.monotonic()
         number = whole_number(version)
         if number is None or not 0 <= number < 2**63:
             raise BadArgument(
@@ -176,7 +186,9 @@ class Definition:
             names, whole = {}, required
         names |= _names_of([*whole.found, *whole.modules])
         sources = Outline([*kinds, *whole.keys, *contents.found]).sources()
-        manifest = Manifest({}, copied, self.imported, self.imported_digest, self._decimal, sources)
+        manifest = Manifest(
+            copied, self.imported, self.imported_digest, self._decimal, sources, self._origin_s
+        )
         code = BundlePickler().bundle(kinds, names, manifest)
         # This process may have reloaded the package, so only members check its release.
         unchecked = replace(manifest, imported_digest="")
@@ -191,7 +203,9 @@ class Definition:
     def _initial(self, code: bytes, program: _ProgramCode) -> bytes:
         def dumps(value: Any, *, completes: bool = False) -> bytes:
             file = io.BytesIO()
-            ImagePickler(file, program, None, value, completes=completes).dump(value)
+            pickler = ImagePickler(file, program, None, value, completes=completes)
+            pickler.adds_attributes = True
+            pickler.dump(value)
             return file.getvalue()
 
         try:

@@ -5,17 +5,24 @@ import decimal
 import io
 import pickle
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from copy import copy
 from importlib import import_module
-from types import ModuleType
+from pkgutil import resolve_name
+from types import MethodWrapperType, ModuleType
 from typing import Any, NamedTuple
 
 from raycons.runtime.objects.classes import ClassTable
 from raycons.runtime.objects.code import modules
 from raycons.runtime.objects.code.bundles import Manifest, manifest_of
 from raycons.runtime.objects.code.packages import check_package, member_digest
-from raycons.runtime.objects.digests import content_digest, digest_of
+from raycons.runtime.objects.code.scope import CodeScope
+from raycons.runtime.objects.code.unpickling import needs_ordering, unpickle
+from raycons.runtime.objects.determinism import sets, substitutes
+from raycons.runtime.objects.determinism.references import replace_in_packages
+from raycons.runtime.objects.determinism.sources import Sources
+from raycons.runtime.objects.determinism.variables import Variables, is_namespace, is_variable
+from raycons.runtime.objects.digests import ATOMS, content_digest, digest_of, uncached_digest
 from raycons.runtime.objects.names import ValuePickler, find_function
 from raycons.runtime.objects.running.recursion import is_stack_overflow
 from raycons.runtime.serialization.bytecode import check_pickle_version
@@ -25,7 +32,9 @@ from raycons.runtime.user_code.by_value import CODE
 from raycons.runtime.user_code.program import is_built_on, may_be_missing, package_of
 from raycons.util.nesting import on_large_stack
 
-ClassAttribute = tuple[str, str]  # the key of a class, and a name
+ClassAttribute = tuple[str, str]  # the key of a class or of an owner of `variables`, and a name
+
+_METHODS = (*substitutes.BOUND_FUNCTIONS, MethodWrapperType)
 
 
 class _Defined(NamedTuple):
@@ -40,14 +49,18 @@ class MemberCode(ClassTable):
     """The table of a member's copy. Its first bundle has the replicated class.
 
     `by_name` is False if an entry before format 9 has installed it. Such code runs as in 0.9.0.
+    With `is_deterministic`, it follows the rules of format 10; see `determinism`.
     """
 
-    def __init__(self, bundle: bytes, *, by_name: bool) -> None:
+    def __init__(self, bundle: bytes, *, by_name: bool, is_deterministic: bool = False) -> None:
         super().__init__()
         self.by_name = by_name
+        self.is_deterministic = self.is_strict = is_deterministic
+        self.sources: Sources | None = None  # its `Instance` sets them, if it is deterministic
+        self.variables = Variables(is_deterministic=is_deterministic)
+        self.watched: list[tuple[Mapping[str, Any], str]] = []  # what a query could change
         self.manifest = manifest_of(bundle) if by_name else Manifest()
         self.origins: dict[str, bytes] = {}  # the bundle that has defined each class
-        self.versions = self.manifest.versions  # also of the classes that callers have sent
         self.names: dict[str, Any] = {}  # functions, modules and other variables, by key
         self.namespaces: modules.Namespaces = {}
         self.decimal = _decimal_context(self.manifest.decimal) if by_name else None
@@ -55,6 +68,7 @@ class MemberCode(ClassTable):
         self._defined: dict[ClassAttribute, _Defined] = {}
         self._is_inside: dict[str, bool] = {}  # whether a package is built on that one
         self._missing: dict[str, type] = {}
+        modules.clean_up()  # this code may import a package that other code had a copy of
         check_members_can_load(bundle)
         for package in self.manifest.copied:  # for the parts that the bundle lacks
             member_digest(package)
@@ -72,6 +86,7 @@ class MemberCode(ClassTable):
 
     def add(self, bundle: bytes) -> Any:
         """See ClassTable."""
+        known = {at for at, _ in self.variables.items()}
         with self.running():
             contents = super().add(bundle)
         added = {key: kind for key, kind in self.by_key.items() if key not in self.origins}
@@ -79,10 +94,41 @@ class MemberCode(ClassTable):
             self.origins[key] = bundle
             for name, value in _attributes_of(kind):
                 self._defined[key, name] = _Defined(value, *_digests_of(value))
+        self.variables.find_closures()
+        for at, value in self.variables.items():
+            if at not in known:
+                self._defined[at] = _Defined(value, *_digests_of(value))
+        owners: dict[str, Mapping[str, Any]] = {at: vars(kind) for at, kind in self.by_key.items()}
+        owners |= {**self.variables.namespaces, **self.variables.closures}
+        self.watched[:] = [
+            (owners[key], name)
+            for (key, name), defined in self._defined.items()
+            if key in owners and not (_is_code(defined.value) or _is_constant(name, defined.value))
+        ]
         self._show(added.items())
-        versions = manifest_of(bundle).versions
-        self.versions = self.versions | {key: versions[key] for key in added if key in versions}
         return contents
+
+    def load_bundle(self, bundle: bytes) -> Any:
+        """See ClassTable."""
+        loaders = self.variables.loaders()
+
+        def replace(module: str, name: str) -> Any:
+            return loaders.get(name) if module.startswith("cloudpickle.") else None
+
+        if not self.is_deterministic:
+            return unpickle(bundle, self, replace)
+        if b"numpy" in bundle:  # a method may import it
+            import_module("numpy")
+        with substitutes.installed():
+            contents = unpickle(bundle, self, replace, orders_sets=True, defines_code=True)
+            replace_in_packages(bundle)
+        return contents
+
+    def loads(self, data: bytes) -> Any:
+        """See ClassTable. This is for a program's pickles, whose sets need an order."""
+        if self.is_deterministic and needs_ordering(data):
+            return unpickle(data, self, orders_sets=True)
+        return super().loads(data)
 
     def _show(self, named: Iterable[tuple[str, Any]]) -> None:
         """Add to the namespaces. A query's copy of the table shares them, so they are replaced."""
@@ -103,8 +149,9 @@ class MemberCode(ClassTable):
     def copy(self) -> MemberCode:
         """A table with the same classes, to which others can be added."""
         table = copy(self)
-        for name in ("bundles", "by_key", "keys", "distinct", "origins", "_defined"):
+        for name in ("bundles", "by_key", "keys", "distinct", "origins", "watched", "_defined"):
             setattr(table, name, copy(getattr(self, name)))
+        table.variables = self.variables.copy()
         return table
 
     def find_imported(self, key: str) -> Any:
@@ -125,6 +172,10 @@ class MemberCode(ClassTable):
         """See ClassTable."""
         return find_function(key, self.names, self.by_key)
 
+    def namespace(self, key: str) -> dict[str, Any]:
+        """See ClassTable."""
+        return self.variables.namespaces[key]
+
     def dumps(self, value: Any, *, by_name: bool = False) -> bytes:
         """A pickle for a caller, which has only the names of the table's classes."""
         try:
@@ -141,7 +192,7 @@ class MemberCode(ClassTable):
 
     def _dumps(self, value: Any, by_name: bool) -> bytes:
         file = io.BytesIO()
-        ValuePickler(file, self.is_copy, self.keys.get, by_name=by_name).dump(value)
+        _ResultPickler(file, self.is_copy, self.keys.get, by_name=by_name).dump(value)
         return file.getvalue()
 
     def is_copy(self, code: Any) -> bool:
@@ -151,37 +202,86 @@ class MemberCode(ClassTable):
         name = getattr(code, "__qualname__", code.__name__).partition(".")[0]
         return not isinstance(code, type) and name in self.namespaces.get(code.__module__, ())
 
-    def running(self, *, only_reads: bool = False) -> _Running:
-        """Inside `with`, this thread has the program's modules and its rules for decimals."""
-        return _Running(self, only_reads)
+    def running(
+        self, *, only_reads: bool = False, prepare: Callable[[Sources], None] | None = None
+    ) -> CodeScope:
+        """Inside `with`, this thread has the program's modules, rules for decimals and sources.
 
-    # --- class attributes -------------------------------------------------------------------------
+        A block that only reads gets a copy of the sources once it needs them, after `prepare`.
+        """
+        return CodeScope(self, only_reads, prepare)
 
-    def changed_attributes(self) -> tuple[dict[ClassAttribute, Any], list[ClassAttribute]]:
-        """The class attributes that calls have changed, and those that they have deleted."""
-        present = self._attributes()
+    # --- class attributes and variables -----------------------------------------------------------
+
+    def changed_attributes(
+        self, *, with_variables: bool = False
+    ) -> tuple[dict[ClassAttribute, Any], list[ClassAttribute]]:
+        """The class attributes that calls have changed, and those that they have deleted.
+
+        Deterministic code always includes the variables, except those that cannot be pickled.
+        """
+        present, with_variables = self._attributes(), with_variables or self.is_deterministic
+        if with_variables:
+            present |= dict(self.variables.items())
         changed = {
             at: value
             for at, value in present.items()
             if (old := self._defined.get(at)) is None
-            or (value is not old.value if _is_code(value) else content_digest(value) != old.content)
+            or (value is not old.value if _is_code(value) else _content(value) != old.content)
         }
-        return changed, [at for at in self._defined if at not in present]
+        local = [at for at in changed if is_variable(at[0]) and not self._can_store(changed[at])]
+        # A flag that says that such a variable has been set up must be lost together with it.
+        flags = self.variables.assigned_with({name for _, name in local})
+        local += [
+            at for at in changed if is_variable(at[0]) and at[1] in flags and changed[at] is True
+        ]
+        gone = [at for at in self._defined if at not in present and not is_variable(at[0])]
+        return {at: value for at, value in changed.items() if at not in local}, gone
+
+    def _can_store(self, value: Any) -> bool:
+        with contextlib.suppress(Exception):
+            super().loads(self.dumps(value, by_name=self.by_name))
+            return True
+        return False
+
+    def locate(
+        self, at: ClassAttribute, find: Callable[[str], type | None]
+    ) -> ClassAttribute | None:
+        """Where this code has an attribute or variable of other code; `find` looks up classes."""
+        key, name = at
+        owner = self.variables.successor(*at) if is_variable(key) else self.keys.get(find(key))  # type: ignore[arg-type]
+        return None if owner is None else (owner, name)
+
+    def assign(self, at: ClassAttribute, value: Any) -> None:
+        """Give a class attribute or a variable its stored value."""
+        if is_variable(at[0]):
+            self.variables.assign(*at, value)
+        else:
+            setattr(self.by_key[at[0]], at[1], value)
+
+    def label(self, at: ClassAttribute) -> str:
+        """The name of a class attribute or a variable for the user."""
+        key, name = at
+        if is_variable(key):
+            return name if is_namespace(key) else f"{key.partition(':')[2]}.{name}"
+        return f"{self.by_key[key].__name__}.{name}"
 
     def doubtful(self, changed: Mapping[ClassAttribute, Any]) -> dict[ClassAttribute, int]:
-        """Those `changed` attributes that may differ only in a library's caches.
+        """Those `changed` attributes that may differ only in caches.
 
         Each has the `definition` that this code gives it.
         """
         return {
             at: old.content
             for at, value in changed.items()
-            if (old := self._defined.get(at)) and old.outline and digest_of(value) == old.outline
+            if (old := self._defined.get(at))
+            and old.outline
+            and old.outline in (digest_of(value), uncached_digest(value))
         }
 
-    def definition(self, kind: type, name: str) -> int | None:
-        """A digest of the value that the code gives a class attribute; None if it gives none."""
-        defined = self._defined.get((self.keys[kind], name))
+    def definition(self, at: ClassAttribute) -> int | None:
+        """A digest of the value that the code gives an attribute; None if it gives none."""
+        defined = self._defined.get(at)
         return None if defined is None else defined.content
 
     def changed_data(self, classes: Iterable[str]) -> dict[ClassAttribute, Any]:
@@ -206,25 +306,18 @@ class MemberCode(ClassTable):
         }
 
 
-class _Running:
-    __slots__ = ("_code", "_decimal", "_only_reads", "_outer")
+class _ResultPickler(ValuePickler):
+    """Gives callers builtin sets."""
 
-    def __init__(self, code: MemberCode, only_reads: bool) -> None:
-        self._code, self._only_reads = code, only_reads
+    def reducer_for(self, part: Any) -> Callable[[Any], Any] | None:
+        if type(part) is sets.OrderedSet:
+            return lambda items: (set, (), [*items], None, None, set.update)
+        return super().reducer_for(part)
 
-    def __enter__(self) -> None:
-        code = self._code
-        self._outer = modules.show(code.namespaces)
-        if code.decimal is not None:
-            self._decimal = decimal.getcontext()
-            decimal.setcontext(code.decimal.copy() if self._only_reads else code.decimal)
-
-    def __exit__(self, *exception: object) -> None:
-        if self._code.decimal is not None:
-            if not self._only_reads:
-                self._code.decimal = decimal.getcontext()  # a method may have replaced it
-            decimal.setcontext(self._decimal)
-        modules.hide(self._outer)
+    def reduce_code(self, part: Any) -> Any:
+        if part is sets.OrderedSet or part is sets.OrderedFrozenSet:
+            return resolve_name, (f"builtins:{part.__name__}",)
+        return super().reduce_code(part)
 
 
 def _is_imported_as(value: Any, module: str, name: str) -> bool:
@@ -286,9 +379,24 @@ def _attributes_of(kind: type) -> Iterator[tuple[str, Any]]:
                 yield name, value
 
 
+def _state_of(value: Any) -> Any:
+    """The object of a bound method, as in `next_id = count().__next__`; else the value."""
+    owner = value.__self__ if type(value) in _METHODS else None
+    return value if owner is None or isinstance(owner, CODE) else owner
+
+
 def _is_code(value: Any) -> bool:
-    return isinstance(value, CODE) or hasattr(type(value), "__get__")
+    value = _state_of(value)
+    return isinstance(value, (*CODE, substitutes.Substitute)) or hasattr(type(value), "__get__")
+
+
+def _is_constant(name: str, value: Any) -> bool:
+    return name.isupper() and (type(value) in ATOMS or isinstance(value, tuple | frozenset))
+
+
+def _content(value: Any) -> int:
+    return 0 if _is_code(value) else content_digest(_state_of(value))
 
 
 def _digests_of(value: Any) -> tuple[int, int]:
-    return (0, 0) if _is_code(value) else (content_digest(value), digest_of(value))
+    return (0, 0) if _is_code(value) else (_content(value), digest_of(_state_of(value)))

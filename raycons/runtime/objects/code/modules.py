@@ -33,21 +33,25 @@ class _Overlay(ModuleType):
 _shown = _Shown()
 _lock = thread_locks.Lock()
 _users = 0
+is_lasting = False  # whether overlays stay between calls, which saves a member time
+_prepared: Namespaces | None = None  # whose overlays have stayed
 _overlaid: dict[str, ModuleType] = {}
 _stand_ins: dict[str, ModuleType] = {}  # for modules that this process lacks
 
 
 def show(namespaces: Namespaces) -> Namespaces:
     """Show these variables to this thread, until it passes the result to `hide`."""
-    global _users
-    with _lock:
-        _users += 1
-        for name in namespaces:
-            module = sys.modules.get(name)
-            if module is None:
-                module = sys.modules[name] = _stand_ins.setdefault(name, ModuleType(name))
-            if type(module) is ModuleType:
-                module.__class__, _overlaid[name] = _Overlay, module
+    global _users, _prepared
+    _users += 1
+    if namespaces is not _prepared:
+        with _lock:
+            for name in namespaces:
+                module = sys.modules.get(name)
+                if module is None:
+                    module = sys.modules[name] = _stand_ins.setdefault(name, ModuleType(name))
+                if type(module) is ModuleType:
+                    module.__class__, _overlaid[name] = _Overlay, module
+            _prepared = namespaces if is_lasting else None
     outer, _shown.namespaces = _shown.namespaces, namespaces
     return outer
 
@@ -63,8 +67,16 @@ def hide(outer: Namespaces) -> None:
     """Undo `show`."""
     global _users
     _shown.namespaces = outer
+    _users -= 1
+    if not is_lasting:
+        clean_up()
+
+
+def clean_up() -> None:
+    """Leave `sys.modules` as it was, unless a thread is shown something."""
+    global _prepared
     with _lock:
-        _users -= 1
+        _prepared = None
         while _overlaid and not _users:
             name, module = _overlaid.popitem()
             module.__class__ = ModuleType

@@ -36,13 +36,14 @@ class Host:
         is_joining: whether the member must run nothing yet; see `skips`.
         interrupts: the exceptions that come from outside the user's code, and are no result.
         can_fork: whether `fork` is worth trying.
+        reveals_stamps: whether the outcome of a query has its stamp, so that it can be repeated.
         step_bytes: how much of a snapshot to store at a time.
         step_s: the pause between two such steps.
         snapshot_deaths: how many processes in a row have died while a thread took a snapshot.
     """
 
     interrupts: tuple[type[BaseException], ...] = (KeyboardInterrupt,)  # in the user's process
-    can_fork = False
+    can_fork = reveals_stamps = False
     step_bytes, step_s = sys.maxsize, 0.0
     snapshot_deaths = 0
 
@@ -67,6 +68,10 @@ class Host:
     def now(self) -> float:
         """A monotonic time in seconds, to measure work."""
         return 0.0
+
+    def stamp(self) -> bytes:
+        """The date and the seed of a query; see `stamps`."""
+        return b""
 
     def start(self, work: Callable[[], None]) -> None:
         """Do long work; a member does it on a thread."""

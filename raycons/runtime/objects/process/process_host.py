@@ -17,9 +17,9 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from time import monotonic, sleep
 from typing import IO
 
 from raycons.config import KIB, MIB
@@ -33,6 +33,7 @@ from raycons.runtime.objects.process.deaths import (
 )
 from raycons.runtime.objects.process.garbage import GarbageCollector
 from raycons.runtime.objects.process.host import CALL_LIMIT_S, Host
+from raycons.runtime.stamps import current_stamp
 from raycons.runtime.system import forks, watchdog
 from raycons.runtime.system.python import PYTHON
 
@@ -96,7 +97,11 @@ class ProcessHost(Host):
 
     def now(self) -> float:
         """See Host."""
-        return time.monotonic()
+        return monotonic()
+
+    def stamp(self) -> bytes:
+        """See Host."""
+        return current_stamp()
 
     def start(self, work: Callable[[], None]) -> None:
         """See Host."""
@@ -106,9 +111,9 @@ class ProcessHost(Host):
 
     def wait(self, is_done: Callable[[], bool], at_most_s: float = math.inf) -> None:
         """See Host."""
-        deadline = time.monotonic() + at_most_s
-        while not is_done() and time.monotonic() < deadline:
-            time.sleep(BRIEF_S)
+        deadline = monotonic() + at_most_s
+        while not is_done() and monotonic() < deadline:
+            sleep(BRIEF_S)
 
     def fork(self, work: forks.Work, *, is_urgent: bool = False) -> forks.Child | None:
         """See Host."""

@@ -1,6 +1,9 @@
 """Runs the user's methods.
 
-instance        one member's copy of the object, and its calls
+lifecycle       whether this member's copy is ready, and which thread may use it
+local_copy      applies the journal's records to that copy
+queries         answers queries from it
+instance        the object of one version of the class, and its calls
 waiters         the callers that wait for a condition, and which of them to wake
 timers          the timers in an object's state
 timer_schedule  how many of them the leader proposes, and their failures

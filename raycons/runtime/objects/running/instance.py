@@ -1,4 +1,4 @@
-"""One member's copy of a user's object: its calls, and its images.
+"""A user's object with one version of its class: its calls, and its images.
 
 The copy depends only on a snapshot and the records after it. Arguments and results pass as pickles,
 so neither shares anything with the object.
@@ -6,12 +6,15 @@ so neither shares anything with the object.
 
 import contextlib
 import pickle
+import struct
 import traceback
 from collections.abc import Callable, Container, Iterator, Sequence
 from functools import partial
 from types import FrameType
 from typing import Any
 from zlib import crc32
+
+from msgspec.structs import replace
 
 from raycons.config import MIB
 from raycons.errors import PythonMismatch
@@ -21,6 +24,10 @@ from raycons.runtime.objects.calls import CallContext
 from raycons.runtime.objects.classes import GLOBAL, MissingClass, may_define_classes
 from raycons.runtime.objects.code.member_code import MemberCode
 from raycons.runtime.objects.conditions import interface_of
+from raycons.runtime.objects.determinism.mutations import MutationCheck
+from raycons.runtime.objects.determinism.references import replace_in_packages
+from raycons.runtime.objects.determinism.sets import EMPTY_SET, FROZENSET
+from raycons.runtime.objects.determinism.sources import Sources, StoredSources
 from raycons.runtime.objects.digests import ATOMS, digest_of
 from raycons.runtime.objects.images import Image, SnapshotError, failing, failing_part
 from raycons.runtime.objects.process.host import FINISHED, RUNNING, Host
@@ -29,8 +36,12 @@ from raycons.runtime.objects.running.timers import Timer, Timers
 from raycons.runtime.serialization.copies import NullFile
 from raycons.runtime.serialization.defaults import default_parameters
 from raycons.runtime.serialization.round_trip import innermost_failing
+from raycons.runtime.stamps import DATE_BYTES
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT
+from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv.objects import (
     BY_NAME,
+    BY_NAME_FORMAT,
     UNKNOWN_CLASS,
     WAITING,
     AwaitCondition,
@@ -54,6 +65,9 @@ HOST_FAULTS = (MemoryError, ImportError, PythonMismatch)
 Ending = tuple[Status, bytes, str]  # as in `CallOutcome`
 _RETURNED = Status.RETURNED  # looking up a member of an enum takes as long as a small method
 NONE = pickle.dumps(None, PROTOCOL)
+_loads, _dumps_plain = pickle.loads, pickle.dumps
+_INT, _pack_int = pickle.PROTO + bytes([PROTOCOL]) + pickle.BININT, struct.Struct("<3sic").pack
+_DROPPED: Ending = Status.REFUSED, b"", "the call was dropped with `raycons skip-call`"
 _NO_WAITING = "the condition of {} is false, and waiting needs raycons 0.10.0"  # for older callers
 
 
@@ -61,9 +75,16 @@ class Instance:
     """The object of one version of the class."""
 
     def __init__(
-        self, info: ClassInfo, table: MemberCode, context: CallContext, host: Host
+        self,
+        info: ClassInfo,
+        table: MemberCode,
+        context: CallContext,
+        host: Host,
+        sources: StoredSources | None,
     ) -> None:
-        """`value` is not set yet."""
+        """`value` is not set yet. Only deterministic code has `sources`."""
+        table.sources = None if sources is None else Sources(context, sources)
+        context.is_deterministic = self.is_deterministic = sources is not None
         self.info = info
         self.table = table
         self.context = context
@@ -74,9 +95,11 @@ class Instance:
         self.interface = interface = interface_of(table.kind)
         self._conditions = interface.conditions
         self._properties = interface.properties | interface.cached_properties
-        self._query_names = interface.properties.union(info.queries)
+        self.query_names = interface.properties.union(info.queries)
         self._methods = frozenset((*info.methods, *info.queries, *self._properties))
-        self._queries = 0
+        self._queries = self._passed_us = 0
+        self._mutations: MutationCheck | None = None
+        self._stamp = b""  # for the outcome of the running query
         self._no_results: tuple[type[BaseException], ...] = (*HOST_FAULTS, *host.interrupts)
         self.note_classes()
 
@@ -85,43 +108,62 @@ class Instance:
         self.classes = tuple(self.table.by_key)
 
     @classmethod
-    def create(cls, install: Install, host: Host, *, by_name: bool = True) -> Instance:
-        """The first copy."""
-        table = MemberCode(install.code, by_name=by_name)
-        made = cls(install.info, table, CallContext(seed=install.seed), host)
+    def create(cls, install: Install, record: Record, host: Host) -> Instance:
+        """The first copy, under the rules of the record's format."""
+        by_name, is_deterministic = record.format >= BY_NAME_FORMAT, record.format >= STAMPED_FORMAT
+        table = MemberCode(install.code, by_name=by_name, is_deterministic=is_deterministic)
+        sources = StoredSources(0, table.manifest.monotonic_origin_s) if is_deterministic else None
+        made = cls(install.info, table, CallContext(seed=install.seed), host, sources)
+        made.move_to(record.id, record.time_us, record.stamp)
         with table.running():
             made.value = table.loads(install.initial)
+            if is_deterministic:
+                replace_in_packages(install.initial)
         return made
 
     @classmethod
     def restore(cls, image: Image, host: Host | None = None) -> tuple[Instance, images.Contents]:
         """A copy with classes of its own."""
-        table = MemberCode(image.bundles[0], by_name=image.code_by_name)
+        is_deterministic = image.sources is not None
+        table = MemberCode(
+            image.bundles[0], by_name=image.code_by_name, is_deterministic=is_deterministic
+        )
         table.aliases, table.distinct = image.aliases, {*image.classes}
         for bundle in image.bundles[1:]:
             table.add(bundle)
         context = CallContext(image.id, image.time_us, image.seed)
-        made = cls(image.info, table, context, host or Host())
+        made = cls(image.info, table, context, host or Host(), image.sources)
 
         def imported(module: str, name: str) -> Any:
             is_inside = package_of(module) == table.imported
             return table.find_imported(f"{module}:{name}") if is_inside else None
 
-        with table.running():
-            contents = images.load(image.data, table, imported)
+        with table.running(only_reads=True):  # so that `__setstate__` shifts no later value
+            contents = images.load(image.data, table, imported, orders_sets=image.orders_sets)
             made.adopt(contents, table.find)
         table.decimal = contents.decimal or table.decimal
         return made, contents
 
     def adopt(self, contents: images.Contents, owner: Callable[[str], type | None]) -> None:
-        """Take the object and the class attributes that were loaded."""
-        self.value, self.timers = contents.value, Timers(self.table.dumps, contents.timers)
-        for (key, name), attribute in contents.changed.items():
-            if (kind := owner(key)) is not None:
-                setattr(kind, name, attribute)
+        """Take the object, the class attributes and the variables that were loaded."""
+        table = self.table
+        self.value, self.timers = contents.value, Timers(table.dumps, contents.timers)
+        for stored, attribute in contents.changed.items():
+            if (at := table.locate(stored, owner)) is not None:
+                table.assign(at, attribute)
         for key, name in contents.deleted:
             with contextlib.suppress(AttributeError):
                 delattr(owner(key), name)
+        if table.sources is not None:
+            table.sources.seeded = {**contents.seeded}
+
+    def move_to(self, id: int, time_us: int, stamp: bytes) -> None:
+        """The next operation has this id, and is in an entry with this time and stamp."""
+        if self._mutations is not None:
+            self._mutations.forget()
+        if (sources := self.table.sources) is not None:
+            sources.advance(stamp, id, time_us)
+        self.context.id, self.context.time_us = id, time_us
 
     # --- calls ------------------------------------------------------------------------------------
 
@@ -130,6 +172,7 @@ class Instance:
         calls: Sequence[Call],
         id: int,
         time_us: int,
+        stamp: bytes = b"",
         revision: int = 0,
         notices: int = 0,
         skipped: Container[int] = (),
@@ -138,34 +181,35 @@ class Instance:
     ) -> list[CallOutcome]:
         """Run consecutive calls, of which the first has this id and follows `revision`."""
         context, progress, results = self.context, self._host.progress, self.results
-        context.time_us, name = time_us, None
-        outcomes = []
-        timers = self.timers if has_timers else None
-        with context.allow_timers(self.value, timers), self.table.running():
+        self.move_to(id, time_us, stamp)
+        outcomes: list[CallOutcome] = []
+        name, table, is_known = None, self.table, False
+        context.owner, context.timers = self.value, self.timers if has_timers else None
+        with context, table.running():
             for call in calls:
                 if call.method != name:
                     self._host.note_method(name := call.method)
+                    is_known = name in self._methods
                 progress[RUNNING] = context.id = id
-                context.call = None
+                context.call, context.arguments = None, ()
                 revision += 1
                 if id in skipped:
-                    ending = Status.REFUSED, b"", "the call was dropped with `raycons skip-call`"
-                elif name in self._methods:
-                    ending = self._run(call, self.table, results)
+                    status, value, text = _DROPPED
+                elif not is_known:
+                    status, value, text = Status.NO_METHOD, b"", ""
                 else:
-                    ending = Status.NO_METHOD, b"", ""
-                status, value, text = ending
+                    status, value, text = self._run(call, table, results)
                 outcomes.append(CallOutcome(revision, id, time_us, value, notices, status, text))
                 id += 1
         progress[RUNNING], progress[FINISHED] = 0, max(progress[FINISHED], id - 1)
         return outcomes
 
     def run_timer(
-        self, id: int, time_us: int, *, is_dropped: bool = False
+        self, id: int, time_us: int, stamp: bytes = b"", *, is_dropped: bool = False
     ) -> tuple[Timer | None, Ending]:
         """Run the first timer, if it is due; returns it, and how it has ended."""
         context, progress = self.context, self._host.progress
-        context.id, context.time_us = id, time_us
+        self.move_to(id, time_us, stamp)
         ending: Ending = _RETURNED, NONE, ""
         with context.allow_timers(self.value, self.timers), self.table.running():
             timer = self.timers.take_due(time_us)
@@ -181,35 +225,76 @@ class Instance:
         progress[RUNNING], progress[FINISHED] = 0, max(progress[FINISHED], id)
         return timer, ending
 
-    def is_query(self, method: str) -> bool:
-        """Whether a method only reads."""
-        return method in self._query_names
+    @property
+    def mutations(self) -> MutationCheck:
+        """Notices that a query or a condition has changed the object."""
+        if self._mutations is None:
+            self._mutations = MutationCheck(self.value, self.table.watched, self._host.now)
+        return self._mutations
 
-    def query(self, query: Query, revision: int = 0, notices: int = 0) -> CallOutcome:
-        """Run a method that only reads."""
-        context, table = self.context, self.table
-        ending: Ending = Status.NO_METHOD, b"", ""
-        context.has_read_time = False
-        if query.method in self._query_names:
-            if may_define_classes(query.arguments + query.keywords):
-                table = table.copy()  # the other members do not get these classes
-            self._queries += 1
-            self._host.note_method(query.method)
-            self._host.progress[RUNNING] = -self._queries
-            try:
-                with context, table.running(only_reads=True):
-                    ending = self._run(query, table, None)
-            except HOST_FAULTS as error:  # a query has no effect, so this member can continue
-                ending = raised(error, table)
-            self._host.progress[RUNNING] = 0
-        status, value, text = ending
-        return CallOutcome(revision, context.id, context.time_us, value, notices, status, text)
+    def query_all(
+        self,
+        queries: Sequence[Query],
+        time_us: int = 0,
+        revision: int = 0,
+        notices: int = 0,
+        room_bytes: int = 0,
+    ) -> list[CallOutcome]:
+        """Run methods that only read, at this replicated time, until the room is full."""
+        context, host, last_us = self.context, self._host, self.context.time_us
+        time_us = context.time_us = max(time_us, last_us)
+        context.has_read_time, self._passed_us = False, time_us - last_us
+        outcomes: list[CallOutcome] = []
+        name, running = None, self.table.running(only_reads=True, prepare=self._prepare_query)
+        try:
+            with context, running:
+                for query in queries:
+                    if query.method != name:
+                        host.note_method(name := query.method)
+                    self._queries += 1
+                    host.progress[RUNNING] = -self._queries
+                    context.call = running.sources = None
+                    self._stamp = b""
+                    status, value, text = self._query(query)
+                    outcomes.append(
+                        CallOutcome(
+                            revision, context.id, time_us, value, notices, status, text, self._stamp
+                        )
+                    )
+                    if (room_bytes := room_bytes - len(value) - len(text)) < 0:
+                        break
+        finally:
+            context.time_us = last_us
+        host.progress[RUNNING] = 0
+        return outcomes
+
+    def _query(self, query: Query) -> Ending:
+        if query.method not in self.query_names:
+            return Status.NO_METHOD, b"", ""
+        table = self.table
+        try:
+            has_globals = GLOBAL in query.arguments or query.keywords
+            if not (has_globals and may_define_classes(query.arguments + query.keywords)):
+                return self._run(query, table, None)
+            table = table.copy()  # the other members do not get these classes
+            with table.running(only_reads=True, prepare=self._prepare_query):
+                return self._run(query, table, None)
+        except HOST_FAULTS as error:  # a query has no effect, so this member can continue
+            return raised(error, table)
+
+    def _prepare_query(self, sources: Sources) -> None:
+        sources.advance_query(stamp := self._host.stamp(), self._passed_us)
+        self._stamp = stamp if self._host.reveals_stamps else b""
 
     def _run(self, call: Call | Query, table: MemberCode, results: dict[str, int] | None) -> Ending:
         name, data = call.method, call.arguments
         try:
-            arguments = table.loads(data) if GLOBAL in data else pickle.loads(data)
-            keywords = table.loads(call.keywords) if call.keywords else None
+            if call.keywords or GLOBAL in data or EMPTY_SET in data or FROZENSET in data:
+                arguments = table.loads(data)
+                keywords = table.loads(call.keywords) if call.keywords else None
+                self.context.arguments = arguments, keywords
+            else:
+                arguments, keywords = _loads(data), None
         except self._no_results:
             raise
         except BaseException as error:  # noqa: BLE001  a user's class may raise anything
@@ -230,8 +315,10 @@ class Instance:
             return raised(error, table, by_name=data.endswith(BY_NAME))
         if result is None:
             digested = data = NONE
+        elif type(result) is int and self.is_deterministic and 0 <= result < 2**31:
+            digested = data = _pack_int(_INT, result, pickle.STOP)  # ten times as fast as `dumps`
         elif type(result) in ATOMS:
-            digested = data = pickle.dumps(result, PROTOCOL)
+            digested = data = _dumps_plain(result, PROTOCOL)
         else:
             try:
                 data = _dumps(result, table, data.endswith(BY_NAME))
@@ -281,21 +368,37 @@ class Instance:
 
     # --- images -----------------------------------------------------------------------------------
 
-    def image(self, *, by_name: bool = True) -> tuple[Image, images.Dump]:
-        """The object as bytes; without `by_name`, for 0.9.0. Raises SnapshotError."""
+    def image(
+        self, *, by_name: bool = True, for_adoption: bool = False
+    ) -> tuple[Image, images.Dump]:
+        """The object as bytes; without `by_name`, for 0.9.0. Raises SnapshotError.
+
+        An image `for_adoption` is restored as a deterministic copy, even if this one is not.
+        """
         context, table = self.context, self.table
         head = self.info, tuple(table.bundles), context.seed, context.id, context.time_us
         if not by_name:
             dumped = images.dump_as_released(self.value, table, self.classes)
             return Image(*head, dumped.data, table.aliases), dumped
-        dumped = images.dump(self.value, self.timers.stored(), table)
+        dumped = images.dump(self.value, self.timers.stored(), table, is_complete=for_adoption)
         names = tuple(table.by_key), tuple(sorted({*dumped.names, *table.names})), self.parameters()
-        return Image(*head, dumped.data, table.aliases, table.by_name, True, *names), dumped
+        image = Image(*head, dumped.data, table.aliases, table.by_name, True, *names)
+        if for_adoption and not self.is_deterministic:  # its fields have times of this host
+            date_us = int.from_bytes(self._host.stamp()[:DATE_BYTES])
+            sources = StoredSources(date_us, date_us / 1e6 - self._host.now())
+            return replace(image, sources=sources, orders_sets=True), dumped
+        return replace(image, sources=self.stored_sources()), dumped
 
-    def check_loads(self, image: Image) -> tuple[Instance, images.Contents]:
+    def stored_sources(self) -> StoredSources | None:
+        """Those for an image."""
+        return None if self.table.sources is None else self.table.sources.stored()
+
+    def check_loads(
+        self, image: Image, host: Host | None = None
+    ) -> tuple[Instance, images.Contents]:
         """A copy that is restored from `image`; raises SnapshotError if that fails."""
         try:
-            return Instance.restore(image)
+            return Instance.restore(image, host)
         except Exception as error:
             part = failing_part(self.value, lambda part: self.table.loads(self.table.dumps(part)))
             raise SnapshotError(f"{part} can be pickled, but not loaded: {error!r}") from error
@@ -308,7 +411,7 @@ class Instance:
     def names(self) -> tuple[str, ...]:
         """The keys of the classes in the table, and of all code that the object refers to."""
         search = images.ImagePickler(NullFile(), self.table, None, self.value, completes=False)
-        with self.table.running():
+        with self.table.running(only_reads=True):
             for part in (
                 *self.table.changed_attributes()[0].values(),
                 self.value,

@@ -56,7 +56,10 @@ class LargeResults:
 
     def fit(self, outcomes: list[CallOutcome]) -> list[CallOutcome]:
         """The outcomes for the answer."""
-        self._room_bytes -= sum([len(each.value) + len(each.text) for each in outcomes])
+        room_bytes = self._room_bytes
+        for each in outcomes:
+            room_bytes -= len(each.value) + len(each.text)
+        self._room_bytes = room_bytes
         if self._room_bytes >= 0:
             return outcomes
         return [each if _size(each) <= SMALL_BYTES else self.keep(each) for each in outcomes]

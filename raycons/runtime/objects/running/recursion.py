@@ -8,18 +8,22 @@ The limit counts only Python's frames; recursion in C ends when the thread's sta
 import sys
 
 _raised = 0  # the limit while a method runs
+_depth = 0  # of the last call, which usually comes from the same place as the next
 
 
 def raise_limit() -> int:
     """Add the present depth to the limit; returns the argument for `restore_limit`."""
-    global _raised
+    global _raised, _depth
     limit = sys.getrecursionlimit()
     if limit == _raised:  # by another thread, in a process that runs several experiments
         return 0
     try:
-        sys.setrecursionlimit(1)
-    except RecursionError as error:  # the only way to learn the depth without a walk
-        _raised = min(limit + int(error.args[0].rpartition(":")[0].rpartition(" ")[2]), 2**31 - 1)
+        frame, depth = sys._getframe(_depth), _depth
+    except ValueError:
+        frame, depth = sys._getframe(), 0
+    while (outer := frame.f_back) is not None:
+        frame, depth = outer, depth + 1
+    _raised, _depth = limit + depth + 1 if limit < 2**30 else limit, depth
     sys.setrecursionlimit(_raised)
     return limit
 

@@ -6,6 +6,7 @@ from itertools import dropwhile
 from raycons.runtime.objects.process.host import Host
 from raycons.runtime.objects.running.instance import Instance
 from raycons.runtime.objects.running.timers import Timers
+from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv.objects import Status
 from raycons.util.formatting import brief
 
@@ -15,7 +16,6 @@ SOON_US = 1_100_000  # more than the time between two calls of `due_command`
 ENTRY_S = 0.004  # the time for the timers of one entry, so that calls get their turn
 FIRST_BATCH, MAX_BATCH = 8, 1000
 HOLD_S = 20.0  # after the last snapshot of a cluster that is stopping
-OLD_TIME_S = 1.0
 
 
 class TimerSchedule:
@@ -31,15 +31,25 @@ class TimerSchedule:
         self._batch = FIRST_BATCH
         self._timer_s = 0.0  # the smoothed duration of one
         self._held_until: float | None = None
+        self._term = 0  # the latest that this member knows of
 
     @property
     def is_held(self) -> bool:
         """Whether to propose none now."""
         return self._held_until is not None and self._host.now() < self._held_until
 
-    def hold(self) -> None:
-        """Propose none for a while, because a new Python could not replay them."""
-        self._held_until = self._host.now() + HOLD_S
+    def hold(self, term: int) -> None:
+        """Propose none for a while, because a new Python could not replay them.
+
+        `term` is that of the entry. After a later election, the stop is over or was abandoned.
+        """
+        if term >= self._term:
+            self._term, self._held_until = term, self._host.now() + HOLD_S
+
+    def note_term(self, term: int) -> None:
+        """See `hold`."""
+        if term > self._term:
+            self._term, self._held_until = term, None
 
     def count_due(self, timers: Timers, time_us: int) -> int:
         """How many to run in the next entry. A backlog begins slowly, in case they are slow."""
@@ -48,10 +58,11 @@ class TimerSchedule:
         self._batch = min(max(FIRST_BATCH, 2 * count), MAX_BATCH)
         return count
 
-    def run(self, instance: Instance, id: int, time_us: int, *, is_dropped: bool) -> None:
+    def run(self, instance: Instance, record: Record, *, is_dropped: bool) -> None:
         """Carry out a `RunTimer`."""
-        began = self._host.now()
-        timer, (status, _, text) = instance.run_timer(id, time_us, is_dropped=is_dropped)
+        began, id = self._host.now(), record.id
+        ran = instance.run_timer(id, record.time_us, record.stamp, is_dropped=is_dropped)
+        timer, (status, _, text) = ran
         self._timer_s += (self._host.now() - began - self._timer_s) / 8
         if timer is not None and status is Status.RAISED:
             call = f"{instance.info.name}.{timer.method}({', '.join(map(brief, timer.arguments))})"
@@ -65,14 +76,3 @@ def _exception_in(traceback: str) -> str:
     lines = traceback.rpartition('\n  File "')[2].splitlines()
     after_frame = dropwhile(lambda line: line.startswith(" "), lines[1:])
     return " ".join(map(str.strip, after_frame)) or lines[-1]
-
-
-def old_time_warning(query: str, age_s: float) -> str:
-    """The warning for a query that has read the time, if that is too old."""
-    if age_s <= OLD_TIME_S:
-        return ""
-    return (
-        f"the query {query} has read a current_call().time that is {age_s:.1f} s old. A query sees "
-        "the time of the last call, so nothing expires while nobody calls: use "
-        "current_call().set_timer to act on time"
-    )

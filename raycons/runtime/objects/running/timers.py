@@ -5,23 +5,30 @@ runs whichever is first at its place in the log. So a timer that was replaced or
 does not run, and no member has to compare pickles of arguments.
 """
 
+import gc
 import inspect
 import math
+from collections import Counter
 from collections.abc import Callable, Iterable
+from copy import deepcopy
 from itertools import count
 from typing import Any, NamedTuple
 
 from sortedcontainers import SortedList
 
 from raycons.errors import BadArgument, BadValueType
-from raycons.runtime.objects.digests import ATOMS
+from raycons.runtime.objects.digests import ATOMS, complete_digest
 from raycons.runtime.serialization import type_hints
+from raycons.runtime.user_code.by_value import CODE
 from raycons.util.formatting import brief
 
 MAX_TIMERS = 1_000_000
 
 Arguments = tuple[Any, ...]
-Stored = tuple[int, str, Arguments]  # a `Timer` in a snapshot
+Stored = tuple[Any, ...]  # a `Timer` in a snapshot, and its digest if it has one
+Key = tuple[str, Arguments]
+
+MAX_SEARCHED = 10_000  # parts of a call's arguments
 
 
 class Timer(NamedTuple):
@@ -38,13 +45,18 @@ class Timers:
     `dumps` raises for arguments that a snapshot could not hold.
     """
 
+    gets_copies = True  # of the callers' arguments; if not, it acts as if it did
+
     def __init__(self, dumps: Callable[[Any], object], stored: Iterable[Stored] = ()) -> None:
         self._dumps = dumps
         self._numbers = count()
-        self._by_call = {
-            (method, arguments): (due_us, next(self._numbers), method, arguments)
-            for due_us, method, arguments in stored
-        }
+        self._by_call: dict[Key, tuple[int, int, str, Arguments]] = {}
+        # Of the timers with a caller's argument that equals no copy of itself, when they were set:
+        self._digests: dict[Key, int] = {}
+        self._digest_counts: Counter[int] = Counter()
+        for due_us, method, arguments, *digest in stored:
+            self._by_call[method, arguments] = due_us, next(self._numbers), method, arguments
+            self._note_digest((method, arguments), *digest)
         self._order = SortedList(self._by_call.values())
         self._checked: set[tuple[str, int]] = set()  # methods that take so many arguments
 
@@ -58,7 +70,10 @@ class Timers:
 
     def stored(self) -> list[Stored]:
         """All of them, in order."""
-        return [(due_us, method, arguments) for due_us, _, method, arguments in self._order]
+        stored: list[Stored] = [(due_us, method, given) for due_us, _, method, given in self._order]
+        if not self._digests:
+            return stored
+        return [(*it, self._digests[it[1:]]) if it[1:] in self._digests else it for it in stored]
 
     def count_due(self, time_us: int) -> int:
         """How many are due."""
@@ -70,10 +85,16 @@ class Timers:
             return None
         due_us, _, method, arguments = self._order.pop(0)
         self._by_call.pop((method, arguments), None)
+        self._forget_digest((method, arguments))
         return Timer(due_us, method, arguments)
 
-    def set(self, owner: Any, method: Any, due_us: int, arguments: Arguments) -> None:
-        """Add a timer, or replace the one with this method and these arguments."""
+    def set(
+        self, owner: Any, method: Any, due_us: int, arguments: Arguments, given: Any = ()
+    ) -> None:
+        """Add a timer, or replace the one with this method and these arguments.
+
+        `given` has the arguments of the running call.
+        """
         key = _key(owner, method, arguments)
         if (key[0], len(arguments)) not in self._checked:
             _check_call(owner, key[0], arguments)
@@ -89,13 +110,22 @@ class Timers:
                 f"the object has {MAX_TIMERS:,} timers, which is the limit: keep the deadlines in "
                 "a field, and set one timer for the earliest"
             )
+        digest = self._digests.get(key, 0) if self._digests else 0
+        if unequal := self._without_equality(key, given):
+            digest = complete_digest(key)
+            if self._digest_counts[digest]:
+                raise _no_equality("replace", key, unequal[0])
         self._remove(key)
+        self._note_digest(key, digest)
         self._by_call[key] = entry = due_us, next(self._numbers), *key
         self._order.add(entry)
 
-    def cancel(self, owner: Any, method: Any, arguments: Arguments) -> None:
-        """Remove the timer with this method and these arguments, if there is one."""
-        self._remove(_key(owner, method, arguments))
+    def cancel(self, owner: Any, method: Any, arguments: Arguments, given: Any = ()) -> None:
+        """Remove the timer with this method and these arguments, if there is one; see `set`."""
+        key = _key(owner, method, arguments)
+        if unequal := self._without_equality(key, given):
+            raise _no_equality("cancel", key, unequal[0])
+        self._remove(key)
 
     def rebind(self, owner: Any) -> None:
         """After an upgrade, give each timer the name that `set` would, as for an alias."""
@@ -119,12 +149,53 @@ class Timers:
                 )
             _check_call(owner, method, arguments)
 
-    def _remove(self, key: tuple[str, Arguments]) -> None:
+    def _without_equality(self, key: Key, given: Any) -> list[Any]:
+        is_found = self.gets_copies and key in self._by_call
+        return [] if is_found else _without_equality(key[1], given)
+
+    def _remove(self, key: Key) -> None:
         if (entry := self._by_call.pop(key, None)) is not None:
             self._order.remove(entry)
+            self._forget_digest(key)
+
+    def _note_digest(self, key: Key, digest: int = 0) -> None:
+        if digest:
+            self._digests[key] = digest
+            self._digest_counts[digest] += 1
+
+    def _forget_digest(self, key: Key) -> None:
+        if self._digests and (digest := self._digests.pop(key, 0)):
+            self._digest_counts[digest] -= 1
+            if not self._digest_counts[digest]:
+                del self._digest_counts[digest]
 
 
-def _key(owner: Any, method: Any, arguments: Arguments) -> tuple[str, Arguments]:
+def _without_equality(arguments: Arguments, given: Any) -> list[Any]:
+    """Those of a timer's arguments that the caller has sent, and that equal no copy of them."""
+    wanted = [each for each in arguments if type(each) not in ATOMS]
+    if not (wanted and given):
+        return []
+    for each in wanted:  # the loop appends to it
+        if isinstance(each, tuple | frozenset):
+            wanted += [it for it in each if type(it) not in ATOMS]
+    parts, seen = [given], {id(given)}
+    for part in parts:  # likewise
+        if len(parts) < MAX_SEARCHED and not isinstance(part, CODE):
+            found = {id(it): it for it in gc.get_referents(part) if id(it) not in seen}
+            parts += found.values()
+            seen.update(found)
+    return [each for each in wanted if id(each) in seen and deepcopy(each) != each]
+
+
+def _no_equality(verb: str, key: Key, argument: Any) -> BadValueType:
+    return BadValueType(
+        f"cannot {verb} the timer {key[0]}, because each call gets a copy of its arguments, and a "
+        f"{type(argument).__name__} does not equal its copy: pass an id to the timer, or define "
+        "__eq__ and __hash__"
+    )
+
+
+def _key(owner: Any, method: Any, arguments: Arguments) -> Key:
     if (name := _name_of(owner, method)) is None:
         raise BadValueType(
             f"a timer needs a method of the replicated {type(owner).__name__}, such as "

@@ -53,10 +53,10 @@ class _Group:
 
 
 class Waiters:
-    """Decides which waiters to wake."""
+    """Decides which waiters to wake. It calls `rebuild` if a condition has changed the object."""
 
-    def __init__(self, host: Host) -> None:
-        self._host = host
+    def __init__(self, host: Host, rebuild: Callable[[], None]) -> None:
+        self._host, self._rebuild = host, rebuild
         self._groups: dict[str, _Group] = {}
         self._asked: dict[Ticket, AwaitCondition] = {}  # also the woken ones, until they are told
         self._tickets: dict[int, Ticket] = {}  # by the caller's id
@@ -103,6 +103,12 @@ class Waiters:
             if group is not None and group.waiters.pop(ticket, None) is not None:
                 self._woken.append(ticket)
 
+    def wake_all(self) -> None:
+        """Let all callers try again."""
+        for group in self._groups.values():
+            self._woken += group.waiters
+            group.waiters.clear()
+
     def take_woken(self) -> list[Ticket]:
         """The tickets of the callers that should try again."""
         woken, self._woken = self._woken, []
@@ -129,9 +135,13 @@ class Waiters:
             self._use(instance)
         if now >= self._resume_at and any(map(self._has_work, self._groups.values())):
             began = self._host.now()
+            instance.mutations.begin({*self._groups})
             with instance.checking_conditions():
                 for method in [*self._groups]:
                     self._check(instance, method, began + SLICE_S)
+            if instance.mutations.has_changed():
+                self._rebuild()
+                self.wake_all()  # an attempt makes the same change on all members
             first = next(iter(self._groups))
             self._groups[first] = self._groups.pop(first)  # another one begins the next slice
             self._resume_at = now + PAUSE_RATIO * (self._host.now() - began)
@@ -187,7 +197,7 @@ class Waiters:
             if holds:
                 del group.waiters[ticket]
                 self._woken.append(ticket)
-                if not instance.is_query(method):
+                if method not in instance.query_names:
                     group.woken_at.append(self._now)
             elif condition is not None and condition.ignores_arguments:
                 group.unchecked, group.is_stale = deque(), False

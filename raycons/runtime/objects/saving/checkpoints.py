@@ -27,15 +27,26 @@ class Checkpoints:
         self.saved = 0  # that of the stored snapshot, if other code can load it
         self.queried: set[str] = set()  # the queries that have run since the last snapshot
         self._results: dict[str, int] | None = None  # None: the job only examines queries
+        self.offered: list[bytes] | None = None  # the pieces of a snapshot for `adoption`
         self._queries: set[str] = set()
+        self._writing: set[str] = set()  # one of these has changed the object
         self._unstored: SnapshotJob | None = None
         self._began_us = 0
         self.schedule.cancel()
+        self.comparison.restart()
 
     @property
     def is_busy(self) -> bool:
         """Whether a snapshot is being taken, or written."""
         return bool(self.schedule.job or self._journal.unwritten)
+
+    @property
+    def is_comparing(self) -> bool:
+        """Whether the log has digests that stop the object if this member's next ones differ."""
+        job, comparison = self.schedule.job, self.comparison
+        if job is None or job.for_adoption or self._results is None:
+            return False
+        return job.checkpoint == comparison.published_at and comparison.recorded.stops
 
     @property
     def has_steps(self) -> bool:
@@ -47,9 +58,25 @@ class Checkpoints:
         self._results, self._queries, self.queried = results, self.queried, set()
         self._begin(instance, time_us)
 
-    def _begin(self, instance: Instance, time_us: int) -> None:
+    def offer(self, instance: Instance, time_us: int) -> None:
+        """Begin a snapshot for `offered`."""
+        self._begin(instance, time_us, for_adoption=True)
+
+    def take_writing_queries(self) -> set[str]:
+        """The queries since the last checkpoint, if they have changed the object."""
+        writing, self._writing = self._writing, set()
+        return writing
+
+    def _begin(self, instance: Instance, time_us: int, *, for_adoption: bool = False) -> None:
         recorded, self._began_us = self.comparison.recorded, time_us
-        job = SnapshotJob(instance, self.latest, recorded, self._host, by_name=self.by_name)
+        job = SnapshotJob(
+            instance,
+            self.latest,
+            recorded,
+            self._host,
+            by_name=self.by_name,
+            for_adoption=for_adoption,
+        )
         self.schedule.start(job, time_us)
 
     def collect(self, instance: Instance | None, changed: int) -> bool:
@@ -60,6 +87,9 @@ class Checkpoints:
         job, comparison = self.schedule.take_finished(), self.comparison
         if job is None:
             return False
+        if job.for_adoption:
+            self.offered = None if job.findings.needs_thread else job.pieces
+            return True
         if job.findings.needs_thread:
             if instance is not None and changed <= job.checkpoint == self.latest:
                 self._begin(instance, self._began_us)  # an idle cluster has no next checkpoint
@@ -70,7 +100,7 @@ class Checkpoints:
         elif self._results is not None:
             comparison.computed(Digests(job.checkpoint, fields, self._results))
         elif own is not None and own.checkpoint == job.checkpoint:
-            comparison.queried(fields, sorted(self._queries))
+            self._writing = self._queries if comparison.has_changed(fields) else set()
         else:  # a restart has lost the digests at the checkpoint
             comparison.computed(Digests(job.checkpoint, fields, {}))
         if self._results is not None and job.pieces:
@@ -98,14 +128,16 @@ class Checkpoints:
     def notices(self, name: str) -> dict[str, str]:
         """What callers of the class `name` should be warned about, by topic."""
         problem, lost = self.schedule.problem, ", ".join(self.schedule.lost)
+        found = self.comparison.found
         notices = {
-            "divergence": describe(self.comparison.found, name),
+            "divergence": "" if found.stops else describe(found, name),
             "snapshot": problem
             and f"there is no new snapshot of {name}, because {problem}. Every call is kept, so "
             "restarts take longer and longer: fix the object with a call, or in __upgrade__",
             "lost": lost
-            and f"a restart or an upgrade loses {lost}, which pickling leaves out or changes: save "
-            "it in __reduce__, or define __getstate__ if it is only a cache",
+            and f"there is no new snapshot of {name}, because pickling loses or changes {lost}. "
+            "Every call is kept, so restarts take longer and longer: save it in __reduce__, or "
+            "define __getstate__ if it is only a cache",
         }
         return {topic: text for topic, text in notices.items() if text}
 

@@ -20,7 +20,7 @@ from raycons.runtime.objects.process.host import Host
 from raycons.runtime.objects.running.instance import Instance
 from raycons.runtime.objects.saving.threads import is_bound_to_process, is_bound_to_thread
 from raycons.runtime.state_machines.journal import in_pieces
-from raycons.runtime.state_machines.kv.objects import Divergence
+from raycons.runtime.state_machines.kv.objects import Divergence, StoppingDivergence
 from raycons.runtime.system.forks import End, needs_parent
 
 if TYPE_CHECKING:
@@ -44,8 +44,9 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
     """Everything that the records up to a checkpoint have led to."""
 
     checkpoint: int
-    divergence: Divergence
+    divergence: Divergence | StoppingDivergence
     image: Image
+    digests: dict[str, int] = {}  # of the fields, so that a restored member can still compare them
 
 
 class Findings(msgspec.Struct):
@@ -68,11 +69,12 @@ class SnapshotJob:
         host: Host,
         *,
         by_name: bool,
+        for_adoption: bool = False,
     ) -> None:
         self.is_reading = False  # the object, which must not change meanwhile
         self.checkpoint = checkpoint
         self.version = instance.info.version
-        self.by_name = by_name
+        self.by_name, self.for_adoption = by_name, for_adoption
         self.pieces: list[bytes] = []  # of the encoded `Snapshot`; none if there is a problem
         self.findings = Findings()
         self.pause_s = self.duration_s = self.work_s = 0.0
@@ -126,10 +128,11 @@ class SnapshotJob:
 
     def _in_child(self) -> Iterator[bytes]:
         findings, data = self.findings, b""
-        if is_bound_to_process(self._instance.value):
+        if not (is_mapped := is_bound_to_process(self._instance.value)):
+            self._pickle()
+        if is_mapped or (self._read is not None and self._read[1].is_mapped):
             findings.needs_thread = "the object holds mapped memory"
         else:
-            self._pickle()
             data = self._check()
             findings.needs_thread = findings.problem * needs_parent(findings.problem)
         yield msgspec.msgpack.encode(findings)
@@ -146,21 +149,28 @@ class SnapshotJob:
 
     def _pickle(self) -> None:
         with self._noting_problem():
-            self._read = self._instance.image(by_name=self.by_name)
+            self._read = self._instance.image(by_name=self.by_name, for_adoption=self.for_adoption)
         self.is_reading, self.pause_s = False, self._host.now() - self._began
 
     def _check(self) -> bytes:
         """Load the pickle, and compare the copy; returns the encoded snapshot, if there is one."""
         read, self._read = self._read, None
-        if read is not None:
-            with self._noting_problem():
-                restored, contents = self._instance.check_loads(read[0])
-                with restored.table.running():
-                    self.findings.lost = lost_fields(read[1], contents)
-                    self.findings.digests = field_digests(restored.value)
-                    if timers := restored.timers.stored():
-                        self.findings.digests.fields[TIMERS] = digest_of(timers)
-                return msgspec.msgpack.encode(Snapshot(self.checkpoint, self._divergence, read[0]))
+        if read is None:
+            return b""
+        (image, dumped), findings = read, self.findings
+        with self._noting_problem():
+            restored, contents = self._instance.check_loads(image)
+            with restored.table.running(only_reads=True):
+                findings.lost = lost_fields(dumped, contents)
+                findings.digests = field_digests(restored.value)
+                fields = findings.digests.fields
+                if timers := restored.timers.stored():
+                    fields[TIMERS] = digest_of(timers)
+            if not findings.lost:
+                stored = fields if restored.is_deterministic else {}
+                return msgspec.msgpack.encode(
+                    Snapshot(self.checkpoint, self._divergence, image, stored)
+                )
         return b""
 
     @contextmanager

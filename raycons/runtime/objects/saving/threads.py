@@ -27,11 +27,25 @@ def is_bound_to_process(value: Any) -> bool:
     return _holds(value, mmap.mmap)
 
 
+def is_array(value: Any) -> bool:
+    """Whether this is an array of numpy."""
+    return (numpy := sys.modules.get("numpy")) is not None and isinstance(value, numpy.ndarray)
+
+
+def is_mapped(array: Any) -> bool:
+    """Whether an array is a view of mapped memory. The garbage collector cannot see its `base`."""
+    while (
+        owner := getattr(array, "obj" if type(array) is memoryview else "base", None)
+    ) is not None:
+        array = owner
+    return isinstance(array, mmap.mmap)
+
+
 def _holds(value: Any, wanted: type) -> bool:
     parts, seen = [value], {id(value)}
     for part in parts:  # the loop appends to it
         kind = type(part)
-        if issubclass(kind, wanted):
+        if issubclass(kind, wanted) or (wanted is mmap.mmap and is_array(part) and is_mapped(part)):
             return True
         is_large = kind in (dict, list, set, tuple) and len(part) > MAX_ITEMS
         if len(parts) < MAX_PARTS and not (is_large or issubclass(kind, CODE)):

@@ -6,6 +6,7 @@ from importlib.util import find_spec
 
 from msgspec.structs import replace
 
+from raycons.runtime.objects.code import modules
 from raycons.runtime.objects.code.packages import member_digest
 from raycons.runtime.objects.running.instance import Instance
 from raycons.runtime.objects.versions.dormancy import Dormant
@@ -13,21 +14,35 @@ from raycons.runtime.state_machines.kv.objects import Describe, Description, Exa
 
 
 def describe_copy(
-    asked: Describe, copy: Instance | Dormant | None, notices: dict[str, str], *, by_name: bool
+    asked: Describe,
+    copy: Instance | Dormant | None,
+    notices: dict[str, str],
+    writing: set[str],
+    *,
+    by_name: bool,
 ) -> Description:
-    """What every caller needs to know."""
+    """What every caller needs to know. The `writing` queries must go through the log."""
     if copy is None:
         return Description(None)
     if isinstance(copy, Dormant):  # without `info`, callers of any release send no call
         image, reason = copy.image, str(copy.mismatch)
         return Description(None, dormant=image.info, dormant_reason=reason, dormant_call=image.id)
-    table, manifest = copy.table, copy.table.manifest
-    head = copy.info, tuple(table.by_key), notices, tuple(table.bundles) if asked.with_code else ()
-    made = Description(*head, by_name, manifest.copied, table.versions, manifest.imported_digest)
+    table = copy.table
+    info, (conditions, properties, cached) = copy.info, copy.interface
+    if moved := writing.intersection(info.queries):
+        queries = tuple(each for each in info.queries if each not in moved)
+        info = replace(info, methods=(*info.methods, *sorted(moved)), queries=queries)
+    head = info, tuple(table.by_key), notices, tuple(table.bundles) if asked.with_code else ()
+    made = Description(*head, by_name, table.manifest.copied)
     if not by_name:  # members of 0.9.0 know none of the following
         return made
-    found = {name: tuple(sorted(names)) for name, names in copy.interface._asdict().items()}
-    return replace(made, **found)
+    return replace(
+        made,
+        conditions=tuple(sorted(conditions)),
+        properties=tuple(sorted(properties - writing)),
+        cached_properties=tuple(sorted(cached | properties & writing)),
+        is_deterministic=copy.is_deterministic,
+    )
 
 
 def examine(asked: Examine, copy: Instance | Dormant | None) -> Examination:
@@ -37,6 +52,7 @@ def examine(asked: Examine, copy: Instance | Dormant | None) -> Examination:
         names = copy.names()
     elif asked.with_names and isinstance(copy, Dormant):
         names = (*copy.image.classes, *copy.image.names)
+    modules.clean_up()  # a stand-in must not pass for a package
     missing = tuple(filter(_is_missing, asked.modules))
     return Examination(names, missing, asked.package and member_digest(asked.package))
 

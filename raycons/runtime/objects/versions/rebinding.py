@@ -13,7 +13,8 @@ from typing import Any, NoReturn
 from raycons.errors import BadArgument
 from raycons.runtime.objects.classes import ClassTable
 from raycons.runtime.objects.code.member_code import MemberCode, import_named, stand_in
-from raycons.runtime.objects.images import MAKE_FUNCTION, Contents
+from raycons.runtime.objects.determinism.variables import MAKE_FUNCTION
+from raycons.runtime.objects.images import Contents
 from raycons.runtime.objects.names import method_of, name_of, settings_digest, unwrapping
 from raycons.runtime.serialization.origins import MAIN
 from raycons.runtime.user_code.by_value import FUNCTIONS
@@ -31,6 +32,7 @@ class Rebinding(ClassTable):
         aliases: those of the old table.
         names: the keys of the old code's other things, as far as they are known.
         old: None if this process cannot load it.
+        is_strict: see ClassTable.
     """
 
     def __init__(
@@ -40,8 +42,11 @@ class Rebinding(ClassTable):
         aliases: Mapping[str, str],
         names: Collection[str],
         old: MemberCode | None,
+        *,
+        is_strict: bool,
     ) -> None:
         super().__init__()
+        self.is_strict = is_strict
         self.changed: dict[Any, str] = {}  # what has lost its name, by `id` or key
         self.unusable: dict[Any, str] = {}  # what stands in for old bytecode, likewise
         self.redefined: set[str] = set()  # warnings about class attributes
@@ -102,11 +107,11 @@ class Rebinding(ClassTable):
         """Let an edited class attribute win over one that may never have been changed."""
         changed = {**contents.changed}
         for (key, name), old in contents.doubtful.items():
-            kind = self.owner(key)
-            if kind is not None and self._new.definition(kind, name) not in (None, old):
+            at = self._new.locate((key, name), self.owner)
+            if at is not None and self._new.definition(at) not in (None, old):
                 del changed[key, name]
                 self.redefined.add(
-                    f"{kind.__name__}.{name} has its new definition, without any changes that "
+                    f"{self._new.label(at)} has its new definition, without any changes that "
                     "calls have made to its contents"
                 )
         return contents._replace(changed=changed)

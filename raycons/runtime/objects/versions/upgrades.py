@@ -27,23 +27,33 @@ from raycons.runtime.serialization.bytecode import check_pickle_version
 from raycons.runtime.serialization.copies import NullFile
 from raycons.runtime.serialization.defaults import default_parameters, missing_fields
 from raycons.runtime.serialization.unloadable import UnloadableField
-from raycons.runtime.state_machines.kv.objects import Install, Status
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT
+from raycons.runtime.state_machines.journal import Record
+from raycons.runtime.state_machines.kv.objects import BY_NAME_FORMAT, Install, Status, TryInstall
 from raycons.util.formatting import shortened
 
 Transfer = Callable[[Any], images.Contents]  # from the old code to the new
 
 
 def upgrade(
-    old: Instance | Image, install: Install, context: CallContext, host: Host, *, by_name: bool
+    old: Instance | Image, install: Install, record: Record, host: Host
 ) -> tuple[Instance | None, Ending]:
-    """A copy with the new code, or None. The ending has the error, or one warning per line."""
-    code = None
+    """A copy with the new code, or None. The ending has the error, or one warning per line.
+
+    Copies of code that was not deterministic may differ, so only `adoption` changes that rule.
+    """
+    code, by_name = None, record.format >= BY_NAME_FORMAT
     no_results: tuple[type[BaseException], ...] = (*HOST_FAULTS, *host.interrupts)
+    last = old.context if isinstance(old, Instance) else old
+    sources = old.sources if isinstance(old, Image) else old.stored_sources()
+    is_strict = record.format >= STAMPED_FORMAT or type(install) is TryInstall
     try:
-        code = MemberCode(install.code, by_name=by_name)
-        new = Instance(install.info, code, context, host)
+        code = MemberCode(install.code, by_name=by_name, is_deterministic=sources is not None)
+        context = CallContext(last.id, last.time_us, last.seed)
+        new = Instance(install.info, code, context, host, sources)
+        new.move_to(record.id, record.time_us, record.stamp)
         with code.running():
-            warnings = _upgrade(old, new)
+            warnings = _upgrade(old, new, is_strict=is_strict)
         new.check_loads(new.image(by_name=by_name)[0])
     except no_results:
         raise
@@ -54,13 +64,15 @@ def upgrade(
     return new, (Status.RETURNED, b"", shortened("\n".join(warnings), MAX_TEXT))
 
 
-def _upgrade(old: Instance | Image, new: Instance) -> list[str]:
-    rebinding, unloadable = None, []
+def _upgrade(old: Instance | Image, new: Instance, *, is_strict: bool) -> list[str]:
+    rebinding, unloadable = None, dict[str, Exception]()
     if isinstance(old, Image):
-        rebinding, known = _load_image(old, new), old.parameters
+        rebinding, known = _load_image(old, new, is_strict=is_strict), old.parameters
     elif new.table.by_name:
         table = old.table
-        rebinding = Rebinding(new.table, [*table.by_key], table.aliases, table.names, table)
+        rebinding = Rebinding(
+            new.table, [*table.by_key], table.aliases, table.names, table, is_strict=is_strict
+        )
         unloadable = _move(old, new, partial(_by_name, old, rebinding), rebinding.owner)
         known = old.parameters()
     else:
@@ -78,8 +90,13 @@ def _upgrade(old: Instance | Image, new: Instance) -> list[str]:
         for name, field in missing_fields(value, known):
             setattr(value, name, field)
     new.timers.check(value)
-    for name in unloadable:
+    for name, cause in unloadable.items():
         if type(field := vars(value).get(name)) is UnloadableField:
+            if isinstance(cause, BadArgument):  # it has its own advice
+                raise BadArgument(
+                    f"{new.info.name}.{name} cannot be upgraded, because {cause}; or replace the "
+                    "field in __upgrade__"
+                )
             UnloadableField.refuse(field)
     if rebinding is None:
         return []
@@ -103,11 +120,11 @@ def _as_released(old: Instance, new: Instance, value: Any) -> images.Contents:
 
 def _move(
     old: Instance, new: Instance, transfer: Transfer, owner: Callable[[str], type | None]
-) -> list[str]:
-    """Give `new` the object; returns the fields that only `__upgrade__` can repair."""
+) -> dict[str, Exception]:
+    """Give `new` the object; returns the fields that only `__upgrade__` can repair, and why."""
     try:
         new.adopt(transfer(old.value), owner)
-        return []
+        return {}
     except HOST_FAULTS:
         raise
     except Exception as error:
@@ -126,11 +143,13 @@ def _move(
     new.adopt(transfer(rest), owner)
     for name, cause in errors.items():
         vars(new.value)[name] = UnloadableField(f"{old.info.name}.{name}", cause)
-    return [*errors]
+    return errors
 
 
-def _load_image(image: Image, new: Instance) -> Rebinding:
-    rebinding = Rebinding(new.table, image.classes, image.aliases, image.names, None)
+def _load_image(image: Image, new: Instance, *, is_strict: bool) -> Rebinding:
+    rebinding = Rebinding(
+        new.table, image.classes, image.aliases, image.names, None, is_strict=is_strict
+    )
     try:
         check_pickle_version(image.bundles[0])
         replace = None
@@ -155,7 +174,7 @@ def _holders(new: Instance, wanted: Mapping[Any, str]) -> Iterator[str]:
         return
     changed, _ = new.table.changed_attributes()
     fields = {f"{new.info.name}.{name}": field for name, field in fields_of(new.value).items()}
-    fields |= {f"{new.table.by_key[at[0]].__name__}.{at[1]}": it for at, it in changed.items()}
+    fields |= {new.table.label(at): it for at, it in changed.items()}
     fields["a timer"] = new.timers.stored()
     for name, field in fields.items():
         search = _Search(new, wanted)

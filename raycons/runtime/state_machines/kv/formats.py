@@ -20,6 +20,7 @@ its own.
     format 7    no new operation; MultiPaxos voids entries that a later leader has overtaken
     format 8    a user's object: `objects`
     format 9    only for such an object: its state refers to code by name, and `TryInstall`
+    format 10   likewise: entries have `stamps`, and copies that differ stop the object
 
 The released formats list their operations by name. An operation or question that joins the union
 of its subject, such as `QueueOperation`, therefore belongs to the newest format.
@@ -86,7 +87,12 @@ from raycons.runtime.state_machines.kv.etcd.messages import (
     RequestProgress,
 )
 from raycons.runtime.state_machines.kv.format3 import PushDeduplicated, ResumeClaim, TakeAnother
-from raycons.runtime.state_machines.kv.objects import CallOutcome, Format8Operation, ObjectOperation
+from raycons.runtime.state_machines.kv.objects import (
+    CallOutcome,
+    Format8Operation,
+    Format9Operation,
+    ObjectOperation,
+)
 from raycons.runtime.state_machines.kv.queues.messages import (
     Enqueue,
     ExtendClaims,
@@ -243,7 +249,8 @@ OPERATIONS: dict[int, Any] = {
     6: tuple[Operation | _Format2 | _Format3 | _Format4 | _Format5 | ExtendClaims, ...],
     7: tuple[Operation | _Format2 | _Format3 | _Format4 | _Format5 | ExtendClaims, ...],
     8: tuple[Operation | Coordination | Format8Operation, ...],
-    9: AnyOperations,
+    9: tuple[Operation | Coordination | Format9Operation, ...],
+    10: AnyOperations,
 }
 
 # of the operations and questions of released formats

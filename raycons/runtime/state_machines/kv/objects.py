@@ -13,6 +13,7 @@ BY_NAME_FORMAT = 9  # the first format of commands that pickles code by name, an
 BY_NAME = b"N"  # after the pickle of arguments: the caller can load the pickles of format 9
 RETRIED = b"retry"  # the value of a `BUSY` outcome: the next query is a retry, too
 WAITING = b"waiting"  # the value of a refusal: the method's condition is false
+WRITES = b"writes"  # the value of `NO_METHOD`: this query changes the object, so send it as a call
 UNKNOWN_CLASS = b"class"  # the value of a refusal: the caller must send a class's definition
 
 
@@ -74,7 +75,15 @@ class Digests(_Wire, tag=123, frozen=True):
 
     checkpoint: int
     fields: dict[str, int]  # 0: it has no digest; empty if the snapshot has failed
-    methods: dict[str, int]  # of their results since the checkpoint before
+    methods: dict[str, int]  # of their results since the checkpoint before; see `Results`
+
+
+class Results(_Wire, tag=130, frozen=True):
+    """One member's digests of the results of some calls. From format 10 on, the others compare."""
+
+    after: int  # the id before the first call
+    through: int
+    methods: dict[str, int]
 
 
 class Divergence(_Wire, tag=124, frozen=True):
@@ -83,7 +92,24 @@ class Divergence(_Wire, tag=124, frozen=True):
     version: int
     fields: tuple[str, ...] = ()
     methods: tuple[str, ...] = ()
-    queries: tuple[str, ...] = ()  # one of them has changed a field
+    queries: tuple[str, ...] = ()  # one of them has changed a field; only before format 10
+    stops: ClassVar[bool] = False
+
+
+class StoppingDivergence(Divergence, tag=132, frozen=True):
+    """A `Divergence` of copies that follow the rules of format 10. It stops the object."""
+
+    stops: ClassVar[bool] = True
+
+
+class CopyPart(_Wire, tag=131, frozen=True):
+    """A part of the snapshot with which all members replace their copies; see `adoption`."""
+
+    sender: int  # chosen at random for each attempt
+    number: int  # 0 begins an attempt, and has no data
+    data: bytes = b""
+    is_last: bool = False
+    differs: bool = False  # the sender's copy is not the one whose results callers got
 
 
 class Skip(_Wire, tag=125, frozen=True):
@@ -103,7 +129,8 @@ class RunTimer(_Wire, tag=128, frozen=True):
 
 
 Format8Operation = Call | Install | Checkpoint | Digests | Divergence | Skip
-ObjectOperation = Format8Operation | TryInstall | Fetched | RunTimer | LastCheckpoint
+Format9Operation = Format8Operation | TryInstall | Fetched | RunTimer | LastCheckpoint
+ObjectOperation = Format9Operation | Results | CopyPart | StoppingDivergence
 
 
 # --- queries --------------------------------------------------------------------------------------
@@ -176,7 +203,7 @@ class Status(enum.IntEnum):
     DEFERRED = 3  # the outcome is too large, or an upgrade is running: send `FetchResult`
     REFUSED = 4  # nothing was done; `text` says why
     NO_METHOD = 5  # nothing was done, because the caller's `ClassInfo` is out of date
-    BUSY = 6  # this member is still restoring its copy: ask again
+    BUSY = 6  # nothing was done, because a copy is being restored or replaced: ask again
 
 
 class CallOutcome(_Wire, tag=120, frozen=True):
@@ -184,11 +211,12 @@ class CallOutcome(_Wire, tag=120, frozen=True):
 
     revision: int  # each call takes one, so they give the order of the calls
     id: int  # for a query, that of the last call before it
-    time_us: int  # the replicated time of that call
+    time_us: int  # the replicated time of the call or the query
     value: bytes = b""
     notices: int = 0  # a checksum of `Description.notices`
     status: Status = Status.RETURNED
     text: str = ""
+    stamp: bytes = b""  # only in an experiment, which repeats the call
 
 
 def is_waiting(outcome: CallOutcome) -> bool:
@@ -204,8 +232,8 @@ class Description(_Wire, frozen=True):
     notices: dict[str, str] = {}  # by topic
     code: tuple[bytes, ...] = ()
     by_name: bool = False  # whether the log has format 9
-    copied: tuple[str, ...] = ()  # this field and the next two are as in the code's `Manifest`
-    versions: dict[str, tuple[str, str]] = {}
+    copied: tuple[str, ...] = ()  # as in the code's `Manifest`
+    versions: dict[str, tuple[str, str]] = {}  # this field and the next are no longer used
     imported_digest: str = ""
     dormant: ClassInfo | None = None  # of an object whose code this member cannot run
     dormant_reason: str = ""
@@ -214,6 +242,7 @@ class Description(_Wire, frozen=True):
     conditions: tuple[str, ...] = ()
     properties: tuple[str, ...] = ()
     cached_properties: tuple[str, ...] = ()
+    is_deterministic: bool = False  # whether the object follows the rules of format 10
 
 
 class Examination(_Wire, frozen=True):

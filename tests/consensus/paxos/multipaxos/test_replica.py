@@ -12,6 +12,7 @@ from raycons.consensus.contract import (
     Entry,
     EntryId,
     EntryKind,
+    FormatVersions,
     HardState,
     Proposal,
     Refusal,
@@ -688,16 +689,16 @@ def test_bad_changes_are_refused_as_raft_refuses_them() -> None:
 def test_the_groups_version_rises_when_all_members_support_it() -> None:
     group = Group(voters(1, 2, 3, window=2))
     for id in (1, 2):
-        group[id].newest_version = 2
+        group[id].versions = FormatVersions(2, 2)
     group.elect(1)
     for _ in range(3):
         group.beat(1)
     assert group[1].configuration.version == 1
-    group[3].newest_version = 2
+    group[3].versions = FormatVersions(2, 2)
     for _ in range(4):
         group.beat(1)
     assert group[1].configuration.version == 2
-    group[3].newest_version = 1
+    group[3].versions = FormatVersions(1, 1)
     group[3].check_version(group[1].configuration)
     assert group[3].halted
 
