@@ -160,8 +160,8 @@ def test_a_busy_member_forks_less_often(
     began_us, machine = group.time_us, group.machines[0]
     for _ in range(calls):
         group.call("add")
-    assert (machine.follower_operation(began_us + 4_900_000) is not None) == is_due
-    assert machine.follower_operation(began_us + 10_000_000) is not None
+    assert (machine.follower_operation(began_us + 14_900_000) is not None) == is_due
+    assert machine.follower_operation(began_us + 20_000_000) is not None
 
 
 def test_a_member_that_cannot_fork_uses_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -30,8 +30,8 @@ log = logging.getLogger(__name__)
 
 INTERVAL_S = 1.0  # the shortest time between two snapshots
 # A fork costs tens of milliseconds even for a tiny object, mostly in page faults afterwards. Under
-# load, one per second would take a tenth of the throughput.
-BUSY_INTERVAL_S = 5.0
+# load, one every few seconds would take a tenth of the throughput.
+BUSY_INTERVAL_S = 15.0
 BUSY_ENTRIES = 200  # since the last snapshot
 # The time between two snapshots, as a multiple of the work for the last one. It leaves a margin for
 # members that are slower than the leader, and for an object that grows.
