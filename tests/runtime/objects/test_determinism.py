@@ -293,6 +293,7 @@ class Shop:
 """
 
 
+@pytest.mark.slow
 def test_an_upgrade_keeps_counters_in_closures_but_no_caches() -> None:
     def load(*parts: Any) -> Any:
         exec(COUNTERS.format(*parts), names := {"__name__": "program"})
