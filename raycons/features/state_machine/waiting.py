@@ -2,6 +2,9 @@
 
 Only an attempt can have an effect, and only the caller makes one. So a caller that has given up or
 died takes nothing that comes later.
+
+If members fail during the attempts of a query, it waits until one serves again, and makes a last
+attempt, because it may have caused that. Waiting is no attempt, and any answer starts from scratch.
 """
 
 import asyncio
@@ -52,33 +55,39 @@ def call_when_ready(
 ) -> Steps:
     """The result of the call. `request` is one whose condition has just been false."""
     deadline = time.monotonic() + (limits.total_s or math.inf)
-    must_wait, pause_s = request is not None, 0.0
+    must_wait, pause_s, has_failed = request is not None, 0.0, False
     while True:
         try:
             request = request or (yield from remote.checked_request(given, limits.step_s))
             assert request is not None
             if must_wait:
-                request = yield from _wait(request, deadline, limits)
+                request = yield from _wait(request, deadline, limits, is_retry=has_failed)
             # An attempt gets the whole timeout, so that its outcome is known if the cluster serves.
             must_wait = False
             is_retry = type(request) is Query and request.is_retry
             outcome = yield Timed(request, limits.total_s or FOREVER_S, at_leader=is_retry)
             return (yield from remote.finish(request, outcome, limits.step_s, given))
         except ConditionIsFalse as false:
-            request, must_wait = false.request, True
+            request, must_wait, has_failed = false.request, True, False
             if type(request) is Query:  # a follower that lags would disagree with the leader again
                 if pause_s:
                     yield pause_s
                 pause_s = min(2 * pause_s or FIRST_PAUSE_S, PAUSE_S)
         except (Unavailable, Overloaded) as error:
-            if not _is_transient(error) or time.monotonic() > deadline:
+            is_own = not isinstance(error.__cause__, MemberTraceback)
+            if not is_own or time.monotonic() > deadline:
                 raise
+            if not isinstance(error, TimeoutError):
+                is_query = type(request) is Query and not must_wait
+                if has_failed or not is_query or isinstance(error, Overloaded):
+                    raise
+                must_wait = has_failed = True
             yield PAUSE_S
 
 
-def _wait(request: Call | Query, deadline: float, limits: Limits) -> Steps:
-    """Return the next attempt, once it is worth making."""
-    method, is_retry = request.method, False
+def _wait(request: Call | Query, deadline: float, limits: Limits, *, is_retry: bool) -> Steps:
+    """Return the next attempt, once it is worth making. `is_retry`: a member has just failed."""
+    method = request.method
     while (left_s := deadline - time.monotonic()) > 0:
         asked = AwaitCondition(secrets.randbits(63), method, request.arguments, request.keywords)
         try:
@@ -98,10 +107,6 @@ def _wait(request: Call | Query, deadline: float, limits: Limits) -> Steps:
     raise Unavailable.timed_out(
         f"{method} has waited {limits.total_s:g} s for its condition; nothing was done"
     )
-
-
-def _is_transient(error: RayconsError) -> bool:
-    return isinstance(error, TimeoutError) and not isinstance(error.__cause__, MemberTraceback)
 
 
 async def await_condition(

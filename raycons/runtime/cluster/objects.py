@@ -14,6 +14,10 @@ if TYPE_CHECKING:
     from raycons.runtime.cluster.member_actors import ClusterSpec
 
 LONG_PAUSE_S = 0.5  # for a snapshot, or a call
+PAUSED = (
+    "a timer was dropped, so the others wait for two minutes: if they would fail too, fix their "
+    "method, and call raycons.start with a higher version now"
+)
 
 
 class ObjectStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -42,6 +46,8 @@ class ObjectStatus(msgspec.Struct, frozen=True, kw_only=True):
     waiters: int = 0  # the calls that wait at this member for their conditions
     timers: int = 0
     timer_failure: str = ""  # the last exception of a timer, since its process or version began
+    timers_paused: bool = False  # because `raycons skip-call` has dropped one
+    isolated_queries: tuple[str, ...] = ()  # these run in a forked process, which one has killed
     slow_methods: str = ""  # of the slowest log entry that took over 0.1 s, within ten minutes
     slow_s: float = 0.0  # how long that took
     stopped_at: int = 0  # the id of a call that it does not run; see `raycons skip-call`
@@ -69,6 +75,13 @@ def object_notes(cluster: ClusterSpec, statuses: Mapping[int, ObjectStatus | Non
         ),
         *(f"replica {id} is restoring its object" for id in copies if copies[id].restoring),
         *_stopped_notes(cluster.name, copies),
+    ]
+    if any(each.timers_paused and each.timers for each in everywhere):
+        notes.append(PAUSED)
+    notes += [
+        f"the query {method} has crashed or hung, so it runs in a forked process, which is slow: "
+        "fix it, and call raycons.start with a higher version"
+        for method in sorted({name for each in everywhere for name in each.isolated_queries})
     ]
     slow = max(everywhere, key=lambda each: each.slow_s)
     if slow.slow_s > max(LONG_PAUSE_S, settings.raft.election_timeout_s):

@@ -13,8 +13,13 @@ Some deletions need a small record of raycons itself: a durable actor that delet
 stores the answer, and must have started before. An aborted transaction lets go of its locks once
 the decision is stored. The client marks such transactions in its request (`Submit.freeing`), and
 members accept their small values. The mark does not enter the log.
+
+Nobody knows whether a call shrinks a user's object, but it stores only its arguments until the next
+snapshot. So small calls are accepted until they have used half of the spare room, and an upgrade
+even after that.
 """
 
+from collections.abc import Set
 from typing import Any
 
 import msgspec
@@ -55,6 +60,10 @@ NO_ROOM = (
     "the disks of the members are nearly full: nothing was written. Enlarge them, or delete some "
     "keys and compact, and try again: deletions need space themselves until they are compacted"
 )
+NO_CALLS = (
+    "the disks of the members are full: the method has not run. Enlarge them, or start a higher "
+    "version of the class whose __upgrade__ shrinks the object"
+)
 FREEING = "the disks are nearly full, and the space of earlier deletions is still being freed"
 TOO_MUCH = (
     "a deletion first copies the values to the history, and the disks have room to delete only "
@@ -77,6 +86,7 @@ class GroupDiskSpace:
 
     def __init__(self) -> None:
         self.full = False  # whether to refuse commands that add data
+        self.is_exhausted = False  # whether to refuse small calls, too
         self.guarded = False  # whether to ask `rejection_reason` before each command
         # the members without room, and until when their notifications are valid
         self._cramped: dict[ReplicaId, tuple[float, DiskFull]] = {}
@@ -95,7 +105,9 @@ class GroupDiskSpace:
         One disk without room stops nobody, so it then does not limit deletions either.
         """
         self._cramped = {id: said for id, said in self._cramped.items() if said[0] > now}
-        self.full = self._is_full(configuration)
+        self.full = _lacks_quorum(configuration, self._cramped.keys())
+        exhausted = {id for id, (_, said) in self._cramped.items() if not said.takes_calls}
+        self.is_exhausted = _lacks_quorum(configuration, exhausted)
         limits = [] if own is None else [own]
         if self.full:
             limits += [message for _, message in self._cramped.values()]
@@ -103,14 +115,6 @@ class GroupDiskSpace:
         self._left_bytes = self._deletable_bytes
         self._freeing = any(each.freeing for each in limits)
         self.guarded = self.full or self._deletable_bytes < LARGE_DELETION_BYTES
-
-    def _is_full(self, configuration: Configuration) -> bool:
-        if not self._cramped or not configuration.voters:
-            return False
-        roomy = configuration.ids - self._cramped.keys()
-        replicas = configuration.playing(Duty.REPLICA)  # with separate roles, only these have data
-        starved = bool(replicas) and not replicas & roomy
-        return starved or not configuration.quorums.chooses(roomy & configuration.electors)
 
     def reserve(self, deleted_bytes: int) -> bool:
         """Use the room for a deletion of this size, if there is any."""
@@ -129,14 +133,28 @@ class GroupDiskSpace:
             adds_data(operation, place in freeing) for place, operation in enumerate(operations)
         ):
             return RefusalCode.NO_ROOM, NO_ROOM
+        kinds = {*map(type, operations)}
+        if self.is_exhausted and Call in kinds:
+            return RefusalCode.NO_ROOM, NO_CALLS
         if state is None:
             return None
         needed_bytes = deleted_bytes(state, operations, self._deletable_bytes + 1)
+        if self.full and kinds & {Call, Install}:
+            needed_bytes += len(message.payload)
         if self.reserve(needed_bytes):
             return None
         if self._freeing or needed_bytes <= self._deletable_bytes:
             return RefusalCode.OVERLOADED, FREEING
         return RefusalCode.NO_ROOM, TOO_MUCH.format(mib=self._deletable_bytes / MIB)
+
+
+def _lacks_quorum(configuration: Configuration, cramped: Set[ReplicaId]) -> bool:
+    if not cramped or not configuration.voters:
+        return False
+    roomy = configuration.ids - cramped
+    replicas = configuration.playing(Duty.REPLICA)  # with separate roles, only these have data
+    starved = bool(replicas) and not replicas & roomy
+    return starved or not configuration.quorums.chooses(roomy & configuration.electors)
 
 
 def _operations(payload: bytes) -> AnyOperations:
@@ -168,7 +186,11 @@ def adds_data(operation: Any, freeing: bool = False) -> bool:
         return any(map(adds_data, parts))
     if isinstance(operation, FinishItems):  # workers must be able to empty a queue
         return any(len(result or b"") > RECORD_BYTES for result in operation.results)
-    if isinstance(operation, Enqueue | SetSchedule | Tick | Call | Install):
+    if isinstance(operation, Call):
+        return len(operation.arguments) + len(operation.keywords) > RECORD_BYTES
+    if isinstance(operation, Install):
+        return len(operation.initial) > MIB
+    if isinstance(operation, Enqueue | SetSchedule | Tick):
         return True
     return type(operation) in (
         Put,

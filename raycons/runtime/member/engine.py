@@ -64,7 +64,7 @@ from raycons.runtime.member.monitoring.report import (
     timeout_warning,
 )
 from raycons.runtime.member.ports import EnginePorts
-from raycons.runtime.member.protocol import Propose, StatusReply, Submit
+from raycons.runtime.member.protocol import CopyReport, Propose, StatusReply, Submit
 from raycons.runtime.member.protocols import ANSWERS, PROTOCOLS, MakeReplica
 from raycons.runtime.member.serving.announced_digests import AnnouncedDigests
 from raycons.runtime.member.serving.applier import BACKLOG_BYTES, MACHINE, Applier, OutdatedRelease
@@ -72,6 +72,7 @@ from raycons.runtime.member.serving.backups import Backups
 from raycons.runtime.member.serving.digests import Digests
 from raycons.runtime.member.serving.gathering import MAX_COMMANDS, SMALL_BYTES
 from raycons.runtime.member.serving.linger import Linger
+from raycons.runtime.member.serving.peer_copies import PeerCopies
 from raycons.runtime.member.serving.requests import PendingRequests
 from raycons.runtime.member.serving.separate_roles import (
     PeersAsClients,
@@ -225,6 +226,8 @@ class Engine:
         elif type(message) is Propose:
             if self.is_leader:
                 self._propose_own(message.command, now)
+        elif type(message) is CopyReport:
+            self._service.copies.add(sender, message, now)
         elif not self._service.handle_peer(sender, message, now):
             self.messages_ignored += 1
         return type(message) not in ANSWERS or self._has_work()
@@ -261,6 +264,7 @@ class Engine:
     def connection_lost(self, peer: ReplicaId, now: float) -> None:
         """See GroupEngine."""
         self.replica.connection_lost(peer, now)
+        self._service.connection_lost(peer)
 
     def durable(self, number: int, now: float) -> bool:
         """See GroupEngine: sends the messages that waited for these writes."""
@@ -468,7 +472,7 @@ class Engine:
             self._service.leadership_lost(effect.leader)
         if effect.leader:
             self._requests.transfers_ended(effect.leader)
-            self._service.announce_leader(effect.term, effect.leader)
+            self._service.leader_elected(effect.term, effect.leader)
 
     def _retired(self, effect: Retired, now: float) -> None:
         self._held.clear()
@@ -529,6 +533,17 @@ class Engine:
             self._propose_own(command, now)
         elif self.replica.leader:
             self._ports.send(self.replica.leader, Propose(command))
+
+    @property
+    def peer_copies(self) -> PeerCopies:
+        """What the other members have reported about a user's object."""
+        return self._service.copies
+
+    def report_copy(self, report: CopyReport) -> None:
+        """Send a report to the other members that apply the log."""
+        for peer in self.configuration.peers:
+            if peer.duty.applies and peer.id != self.identity.id:
+                self._ports.send(peer.id, report)
 
     def discard_log(self, through: Index, now: float) -> None:
         """Have peers that lack the entries up to `through` get a snapshot instead."""

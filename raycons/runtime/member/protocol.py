@@ -133,6 +133,16 @@ class DiskFull(_Message, frozen=True):
 
     deletable_bytes: int = 2**62  # but room to delete values of this size
     freeing: bool = False  # and soon for more, because it is freeing the space of earlier deletions
+    takes_calls: bool = False  # it still has room for small calls of a user's object
+
+
+class CopyReport(_Message, frozen=True):
+    """Sent to the other replicas: the state of the sender's copy of a user's object."""
+
+    can_serve: bool
+    applied: int  # an index
+    version: int  # of the class
+    deadly: tuple[str, ...]  # its queries that have killed or blocked a process
 
 
 class Propose(_Message, frozen=True):
@@ -373,6 +383,7 @@ CODES: dict[type[msgspec.Struct], int] = {
     HeldLeases: 75,
     ArchiveNews: 76,
     Propose: 77,
+    CopyReport: 78,
 }
 
 

@@ -25,7 +25,7 @@ from raycons.consensus.paxos.multipaxos.ballots import ballot_text, round_of
 from raycons.runtime.member.admission import rejection_reason
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.member.contract import GroupEngine
-from raycons.runtime.member.disk_space import GroupDiskSpace
+from raycons.runtime.member.disk_space import UNLIMITED, GroupDiskSpace
 from raycons.runtime.member.links import PeerLinks
 from raycons.runtime.member.load import LoadMeter
 from raycons.runtime.member.monitoring.metrics import MetricCounters, MetricsExporter
@@ -134,6 +134,7 @@ class EngineRunner:
         self.meter = MetricCounters()
         self._load = LoadMeter(boottime())
         self._room = GroupDiskSpace()
+        self.snapshot_room_bytes = UNLIMITED, UNLIMITED  # without and with the disk's spare room
         self.archiving = Archiving(self)
         self.store_checks: StoreChecks | None = None  # the process sets them
         self._recorder: TraceRecorder | None = None  # records events for a tracing tool
@@ -483,8 +484,9 @@ class EngineRunner:
         if self._stopped:
             return
         now, configuration, before = boottime(), self.engine.configuration, self._room.full
-        sharing = configuration.on_host_of(self._greeting.id)
-        own = DiskFull(left.deletable_bytes // max(1, sharing), left.freeing)
+        sharing = max(1, configuration.on_host_of(self._greeting.id))
+        own = DiskFull(left.deletable_bytes // sharing, left.freeing, left.takes_calls)
+        self.snapshot_room_bytes = left.writable_bytes // sharing, own.deletable_bytes
         if left.room is SpaceLevel.NONE:
             self._room.note_full(self._greeting.id, own, now)
             for peer in configuration.ids - {self._greeting.id}:
@@ -495,6 +497,11 @@ class EngineRunner:
         if self._room.full != before:
             data = "refused" if self._room.full else "taken"
             log.warning("event=room replica=%d data=%s", self._greeting.id, data)
+
+    @property
+    def is_disk_exhausted(self) -> bool:
+        """See GroupDiskSpace."""
+        return self._room.is_exhausted
 
     def may_delete(self, size_bytes: int) -> bool:
         """Whether the disks have room to delete values of this size now; the caller then does."""

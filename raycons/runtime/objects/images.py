@@ -58,6 +58,7 @@ class Image(msgspec.Struct, frozen=True, array_like=True):
     parameters: tuple[str, ...] = ()  # see `Instance.parameters`
     sources: StoredSources | None = None  # if the code is deterministic
     orders_sets: bool = False  # the code was not deterministic yet, so `data` has builtin sets
+    timers_paused_until_us: int = 0  # see `Timers.pause`
 
 
 class Contents(NamedTuple):

@@ -121,6 +121,17 @@ class ObjectMachine(JournalingMachine):
         self._is_leader = is_leader
         self.copy.timers.note_term(term)
 
+    def note_failure(self) -> None:
+        """See UserCode."""
+        self.queries.isolated.distrust_all()
+
+    @property
+    def can_serve(self) -> bool:
+        """False while another member would answer sooner. All of them apply an upgrade."""
+        if self.lifecycle.phase is not READY:
+            return self.lifecycle.phase is Phase.REPLACING
+        return self._host.stopped is None and not self.checkpoints.is_comparing
+
     def is_ready(self, index: int) -> bool:
         """Whether the copy is free for this entry, and the member has not stopped at it."""
         job = self.snapshots.job
@@ -185,8 +196,8 @@ class ObjectMachine(JournalingMachine):
         elif self._waiters.in_use and type(first) is RunTimer:
             self._waiters.note_change()
         if self._observer is not None:
-            self._observer(record, outcomes)
-        return copy.large_results.fit(outcomes) if self.lifecycle.phase is READY else outcomes
+            self._observer(record, [*map(copy.large_results.whole, outcomes)])
+        return outcomes
 
     def _replaces_copy(self, operation: AnyOperation) -> bool:
         if isinstance(operation, Install):
@@ -299,7 +310,7 @@ class ObjectMachine(JournalingMachine):
             return FireTimers()  # so that the next leader does not go back to an earlier time
         if checkpoints.is_busy:
             return None
-        if copy.changed > checkpoints.latest:
+        if copy.changed > checkpoints.latest or self.snapshots.backoff_s:
             entries = (copy.changed - checkpoints.latest) // MAX_PER_STEP
             is_due = self.snapshots.is_due(time_us, 1 if is_leader else OVERDUE, entries)
             return Checkpoint(checkpoints.latest, copy.changed) if is_due else None
@@ -395,6 +406,9 @@ class ObjectMachine(JournalingMachine):
             "waiters": len(self._waiters),
             "timers": 0 if instance is None else len(instance.timers),
             "timer_failure": copy.timers.failure,
+            "timers_paused": instance is not None
+            and instance.timers.paused_until_us > self._time_us,
+            "isolated_queries": self.queries.isolated.deadly,
             **self.checkpoints.status(),
         }
         if slow and self._host.now() < slow_at + SLOW_SHOWN_S:

@@ -1,6 +1,7 @@
 """This process's connection to Ray, and its settings. With Ray Client, a process has no node."""
 
 import json
+import os
 
 from raycons.runtime.ray_internals.guards import optional, required
 
@@ -127,6 +128,17 @@ def reload_worker_settings() -> None:
 
     # Reloading resets all settings, so it needs the cluster's `_system_config` again.
     Config.initialize(json.dumps(state.get_system_config()))
+
+
+@optional(0.95)
+def memory_threshold() -> float:
+    """The share of the memory at which Ray kills workers."""
+    import ray
+    from ray._private.state import state
+
+    settings = state.get_system_config() if ray.is_initialized() else {}
+    name = "memory_usage_threshold"
+    return min(1.0, float(settings.get(name) or os.environ.get(f"RAY_{name}") or 0.95))
 
 
 @optional()

@@ -117,6 +117,9 @@ class UserCode(Protocol):
     def note_role(self, term: int, *, is_leader: bool) -> None:
         """The member has learned of an election."""
 
+    def note_failure(self) -> None:
+        """A member that has answered queries may have failed, so its clients come here."""
+
     def note_time(self, time_us: int) -> None:
         """The following queries run at this replicated time."""
 

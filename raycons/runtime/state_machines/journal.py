@@ -78,6 +78,7 @@ class Journal:
 
     def __init__(self, state: State) -> None:
         self.unwritten: deque[bytes] = deque()  # the pieces of the next snapshot
+        self.size_bytes = 0  # of the snapshot and the records after it, roughly
         self._state = state
         self._ids = array("Q")  # of the records, in order
         self._obsolete = 0  # how many of them the snapshot includes
@@ -99,16 +100,20 @@ class Journal:
         self._obsolete = bisect_right(self._ids, int.from_bytes(head))
         self._old_keys, self._new_keys, self.unwritten = [*pieces], [], deque()
         snapshot = b"".join(piece for key, piece in pieces.items() if key[1:-8] == head)
-        return snapshot, [*map(_decode_record, [*records.values()][self._obsolete :])]
+        later = [*records.values()][self._obsolete :]
+        self.size_bytes = len(snapshot) + sum(map(len, later))
+        return snapshot, [*map(_decode_record, later)]
 
     def append(self, record: Record) -> None:
         """Add a record."""
         self._ids.append(record.id)
-        self._state.put(_CURRENT, _key(_RECORD, record.id), _encode(record))
+        self._state.put(_CURRENT, _key(_RECORD, record.id), data := _encode(record))
+        self.size_bytes += len(data)
 
     def begin(self, pieces: Iterable[bytes], id: int) -> None:
         """Have `step` store a snapshot in place of the old one, and of the records up to `id`."""
         self.unwritten, self._new_id = deque(pieces), id
+        self.size_bytes = sum(map(len, self.unwritten))
 
     def step(self, max_bytes: int) -> int:
         """Do a part of that work. Returns the id of the snapshot if it counts now, or else 0."""

@@ -54,6 +54,16 @@ class FreeSpace(NamedTuple):
         """The room that the store needs to write out its buffers, or to merge their tables."""
         return self.spare_bytes // 4  # the size of four buffers, on any disk (`tuning`)
 
+    @property
+    def writable_bytes(self) -> int:
+        """The size of a value that fits besides the spare room."""
+        return max(0, self.free_bytes - self.spare_bytes) // COPIES
+
+    @property
+    def takes_calls(self) -> bool:
+        """Whether small calls of a user's object fit. They may use half of the spare room."""
+        return self.free_bytes > self.spare_bytes // 2
+
 
 class SpaceReserve:
     """The reserve of the store in `directory`, which must exist. Methods raise OSError."""

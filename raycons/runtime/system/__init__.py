@@ -3,6 +3,7 @@
     processes   identifies other processes on this host, and detects their exit
     reaper      a program that runs a command, and then kills all of its processes
     forks       runs work in a copy of this process
+    memory      what the host or the container has left
     watchdog    a program that kills its parent if an operation hangs
     python      starts another Python, without imports from the current folder
     own         this process: its clock, memory, processors and limits, and its exit

@@ -5,12 +5,16 @@ once. It dies with the thread that has started it, and ends without any exit han
 
 It has only one thread. So it hangs if it needs a lock or a pool of another thread, as every
 operation of polars does. The parent recognizes this, because the child sleeps without using a core.
+
+The parent kills a child that uses up the memory. Ray would kill the parent instead, and in a pod,
+the kernel would kill every process.
 """
 
 import contextlib
 import ctypes
 import enum
 import gc
+import mmap
 import os
 import re
 import resource
@@ -18,12 +22,15 @@ import select
 import signal
 import struct
 import threading
+import traceback
 import warnings
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
+from types import FrameType
 from typing import NoReturn
 
+from raycons.config import MIB
 from raycons.runtime.system import LINUX
 from raycons.util import thread_locks
 
@@ -31,6 +38,8 @@ CAN_FORK = LINUX  # the system libraries of macOS crash in a child
 NICENESS = 10  # it yields to the parent, but still finishes on a busy host
 MAX_CPU_S = 900
 TICK_S = 0.25
+LOOKS = 25  # at the memory, in each tick
+SMALL_BYTES = 16 * MIB  # a child may take so much of the margin
 DEADLOCK_TICKS = 4  # for which it waits for a lock, without any progress
 SLEEP_TICKS = 100  # for which it waits for anything else
 
@@ -42,10 +51,31 @@ _NEEDS_PARENT = re.compile(r"Bad file descriptor|disk I/O error|forked|initializ
 
 Work = Callable[[], Iterable[bytes]]
 
+_pulse: mmap.mmap  # in a child: a byte that its parent can read
+
 
 def needs_parent(error: str) -> bool:
     """Whether this error in a child says that it lacks the parent's files or devices."""
     return bool(_NEEDS_PARENT.search(error))
+
+
+@contextlib.contextmanager
+def allow_waiting() -> Iterator[None]:
+    """In a child: a block in which Python code may sleep or wait, without counting as hung.
+
+    Python runs a signal's handler during its own waits, but not during those of an extension.
+    """
+
+    def answer(_: int, frame: FrameType | None) -> None:
+        modules = {each.f_globals.get("__name__") for each, _ in traceback.walk_stack(frame)}
+        if "concurrent.futures._base" not in modules:  # the threads of a pool are missing
+            _pulse[0] = (_pulse[0] + 1) % 256
+
+    signal.signal(signal.SIGURG, answer)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGURG, signal.SIG_DFL)  # which ignores it
 
 
 class End(enum.Enum):
@@ -54,6 +84,7 @@ class End(enum.Enum):
     DONE = enum.auto()
     DIED = enum.auto()
     HUNG = enum.auto()
+    OUT_OF_MEMORY = enum.auto()
 
 
 class Child:
@@ -67,13 +98,24 @@ class Child:
         peak_bytes: its memory, including what it shared with the parent.
     """
 
-    def __init__(self, work: Work, on_news: Callable[[], None], niceness: int = NICENESS) -> None:
-        """`on_news` is called on another thread, for the first waiting message and at the end."""
+    def __init__(
+        self,
+        work: Work,
+        on_news: Callable[[], None],
+        niceness: int = NICENESS,
+        left_bytes: Callable[[], int] = lambda: 0,
+    ) -> None:
+        """`on_news` is called on another thread, for the first waiting message and at the end.
+
+        `left_bytes` is how much more memory may be used.
+        """
         self.messages: deque[bytes] = deque()
         self.end: End | None = None
         self.cause = "ended"
         self.cpu_s, self.peak_bytes = 0.0, 0
-        self._on_news = on_news
+        self._on_news, self._left_bytes = on_news, left_bytes
+        self._min_left_bytes = min(0, left_bytes() - SMALL_BYTES)
+        self._pulse = mmap.mmap(-1, 1)
         self._lock = thread_locks.Lock()  # so that no signal goes to the next owner of its id
         self._is_reaped = False
         parent, prctl = os.getpid(), ctypes.CDLL(None).prctl
@@ -86,15 +128,15 @@ class Child:
             os.close(writing)
             raise
         if self.pid == 0:
-            _run(work, writing, lambda: _detach(parent, prctl, writing, niceness))
+            _run(work, writing, self._pulse, lambda: _detach(parent, prctl, writing, niceness))
         os.close(writing)
         threading.Thread(target=self._receive, name="raycons-child", daemon=True).start()
 
-    def kill(self) -> None:
-        """End it, unless it has ended."""
+    def kill(self, number: int = signal.SIGKILL) -> None:
+        """Send it a signal, unless it has ended."""
         with self._lock, contextlib.suppress(ProcessLookupError):
             if not self._is_reaped:
-                os.kill(self.pid, signal.SIGKILL)
+                os.kill(self.pid, number)
 
     def _receive(self) -> None:
         end = End.DIED
@@ -104,14 +146,16 @@ class Child:
                 if len(self.messages) == 1:
                     self._on_news()
             end = End.DONE
-        except TimeoutError:
-            end = End.HUNG
+        except (TimeoutError, MemoryError) as error:
+            end = End.HUNG if isinstance(error, TimeoutError) else End.OUT_OF_MEMORY
             self.kill()
         except EOFError:
             pass
         finally:
             os.close(self._pipe)
             self._reap()
+            if end is End.OUT_OF_MEMORY:
+                self.cause = "needed more memory than the host has free"
             self.end = end
             self._on_news()
 
@@ -129,12 +173,19 @@ class Child:
         """Count ticks instead of time, so that a pause of the whole host is no hang."""
         poll, idle, used = select.poll(), 0, b""
         poll.register(self._pipe, select.POLLIN)
-        while not poll.poll(1000 * TICK_S):
+        while not any(poll.poll(1000 * TICK_S / LOOKS) or self._look() for _ in range(LOOKS)):
             before, fields = used, self._proc("stat").rpartition(b")")[2].split()
-            used = b" ".join(fields[11:13])  # the time of all its threads
+            used = b" ".join([*fields[11:13], self._pulse[:]])  # the time of all its threads
             idle = idle + 1 if fields[:1] == [b"S"] and used == before else 0
             if idle >= (DEADLOCK_TICKS if b"futex" in self._proc("wchan") else SLEEP_TICKS):
                 raise TimeoutError
+            if idle:
+                self.kill(signal.SIGURG)  # see `allow_waiting`
+
+    def _look(self) -> bool:
+        if self._left_bytes() < self._min_left_bytes:
+            raise MemoryError
+        return False
 
     def _proc(self, name: str) -> bytes:
         with contextlib.suppress(OSError):
@@ -159,8 +210,9 @@ def _cause(code: int) -> str:
     return f"was killed by {name}{hints.get(name, '')}"
 
 
-def _run(work: Work, pipe: int, detach: Callable[[], None]) -> NoReturn:
-    status = 1
+def _run(work: Work, pipe: int, pulse: mmap.mmap, detach: Callable[[], None]) -> NoReturn:
+    global _pulse
+    status, _pulse = 1, pulse
     try:
         detach()
         with open(pipe, "wb", closefd=False) as file:
@@ -188,7 +240,8 @@ def _detach(parent: int, prctl: Callable[..., int], pipe: int, niceness: int) ->
     for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
         signal.signal(number, signal.SIG_DFL)  # Ray's handlers would report the member's end
     os.nice(niceness)
-    with contextlib.suppress(OSError, ValueError):
-        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-        Path("/proc/self/oom_score_adj").write_text("1000")  # the kernel kills it first
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    with contextlib.suppress(ValueError):  # the limit is lower already
         resource.setrlimit(resource.RLIMIT_CPU, (MAX_CPU_S, MAX_CPU_S + 1))
+    with contextlib.suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")  # the kernel kills it first

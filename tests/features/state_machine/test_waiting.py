@@ -42,6 +42,23 @@ def test_no_attempt_is_in_flight_during_an_outage(request_: Any, attempt: Any) -
     assert (timed.request, timed.at_leader) == (attempt, type(attempt) is Query)
 
 
+def test_waiting_is_no_attempt_of_a_query() -> None:
+    failed = Unavailable("the query was sent twice")
+    steps = waiting(Query("go", b""))
+    steps.send(TRY_AGAIN)
+    for is_answered in (True, True, False):
+        assert steps.send(WOKEN).request.is_retry
+        assert steps.throw(failed) == PAUSE_S
+        assert type(next(steps).request) is FetchResult
+        assert steps.send(WOKEN).request.is_retry
+        if is_answered:
+            if type(steps.send(FALSE)) is float:
+                next(steps)
+            steps.send(TRY_AGAIN)
+    with pytest.raises(Unavailable, match="twice"):
+        steps.throw(failed)
+
+
 def test_a_query_backs_off_while_its_follower_lags() -> None:
     steps, pauses = waiting(Query("go", b"")), []
     for _ in range(20):

@@ -42,6 +42,7 @@ SAMPLES: dict[Any, Any] = {
     tuple[Proposal, ...]: (Proposal(7 << 32 | 3, ENTRY),),
     tuple[tuple[int, int], ...]: ((1, 4), (6, 6)),
     tuple[bytes, ...]: (b"a", b""),
+    tuple[str, ...]: ("a", ""),
     tuple[tuple[bytes, Ballot], ...]: ((b"k", Ballot(3, 1, 2**47)),),
     Ballot: Ballot(9, 2, 2**47),
     Configuration: CONFIGURATION,

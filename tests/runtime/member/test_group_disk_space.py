@@ -25,6 +25,7 @@ from raycons.runtime.state_machines.kv.coordination import (
 from raycons.runtime.state_machines.kv.format3 import PushDeduplicated
 from raycons.runtime.state_machines.kv.formats import AnyOperation
 from raycons.runtime.state_machines.kv.machine import KeyValueMachine
+from raycons.runtime.state_machines.kv.objects import Call, ClassInfo, Install
 from raycons.runtime.state_machines.sessions import Execute, KeepAlive
 from tests.runtime.state_machines.dict_state import DictState
 
@@ -122,6 +123,17 @@ def state() -> DictState:
     puts = [Put(b"%s/%d" % (b"ab"[n % 2 :][:1], n), bytes(900)) for n in range(10)]
     KeyValueMachine(state).apply(Command(1, 1, 0, 2, encode(puts)))
     return state
+
+
+def test_small_calls_use_half_of_the_spare_room_and_an_upgrade_the_rest(state: DictState) -> None:
+    def accepts(room: GroupDiskSpace) -> list[bool]:
+        return [room.rejection_reason(submitted(each), state) is None for each in operations]
+
+    upgrade = Install(ClassInfo("Cache", 1, (), (), "", ""), bytes(9000), b"", 0)
+    operations = Call("clear", b""), Call("add", bytes(5000)), upgrade
+    assert accepts(full_room(takes_calls=True)) == [True, False, True]
+    assert accepts(full_room(takes_calls=False)) == [False, False, True]
+    assert accepts(full_room(takes_calls=True, deletable_bytes=10)) == [False, False, False]
 
 
 def test_no_more_is_deleted_at_once_than_the_history_has_room_for(state: DictState) -> None:

@@ -3,6 +3,8 @@
 import gc
 import mmap
 import os
+import queue
+import resource
 import signal
 import socket
 import sqlite3
@@ -12,6 +14,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -22,14 +25,15 @@ import psutil
 import pytest
 
 import raycons
+from raycons.config import MIB
 from raycons.runtime.objects.outcomes import CallerClasses, result_of
 from raycons.runtime.objects.process import garbage, isolated_queries
 from raycons.runtime.objects.process.deaths import IN_SNAPSHOT
 from raycons.runtime.objects.process.process_host import ProcessHost
 from raycons.runtime.objects.saving import snapshots
 from raycons.runtime.state_machines.kv.commands import Range, RangeDone
-from raycons.runtime.state_machines.kv.objects import Query
-from raycons.runtime.system import forks, processes
+from raycons.runtime.state_machines.kv.objects import Checkpoint, Query
+from raycons.runtime.system import forks, memory, processes
 from tests.waiting import eventually
 
 from .group import Group, decode, encode
@@ -189,6 +193,72 @@ def test_a_snapshot_that_kills_its_process_fails_and_stays_out_of_the_member(num
     assert (settle(group)["snapshots"], settle(group)["snapshot_problem"]) == (1, "")
 
 
+def test_a_member_kills_a_snapshot_that_uses_up_the_memory_and_backs_off(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def left_bytes(_: object) -> int:
+        children = psutil.Process().children()
+        used = sum(getattr(it.memory_full_info(), "uss", 0) for it in children if it.pid > newest)
+        return 100 * MIB - used
+
+    newest = max((each.pid for each in psutil.Process().children()), default=0)
+    monkeypatch.setattr(memory.MemoryLimit, "left_bytes", left_bytes)
+    monkeypatch.setattr(snapshots, "PAUSE_RATIO", 0)
+    machine = (group := member()).machines[0]
+    group.call("keep", lambda: OnPickle(lambda: (b"x" * 2**28, all(iter(lambda: 1, 0)))))
+    group.snapshot()
+    for backoff_s in (15, 30):
+        assert "needed more memory than the host has free" in settle(group)["snapshot_problem"]
+        group.time_us += (backoff_s - 1) * 1_000_000
+        assert machine.follower_operation(group.time_us) is None
+        group.commit(Checkpoint(machine.checkpoints.latest))  # of another member
+        assert not machine.status()["saving"]
+        group.time_us += 1_000_000
+        if backoff_s == 30:
+            group.objects[0].kept = None  # without a call, as if there were more memory
+        group.commit(machine.follower_operation(group.time_us))
+    assert (settle(group)["snapshots"], settle(group)["snapshot_problem"]) == (1, "")
+
+
+def test_a_snapshot_that_has_lacked_memory_takes_turns(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    def start(*, is_alone: bool) -> forks.Child:
+        def work() -> Iterator[bytes]:
+            host.take_turn(is_alone=is_alone)
+            yield b"begun"
+            with forks.allow_waiting():
+                time.sleep(600)
+
+        return forks.Child(work, lambda: None)
+
+    (turn := tmp_path / "turn").touch()
+    monkeypatch.setattr(memory, "TURN_FILE", turn)
+    monkeypatch.setattr(forks, "SLEEP_TICKS", 4)
+    host = ProcessHost(None)
+    together = [start(is_alone=False), start(is_alone=False)]
+    eventually(lambda: all(each.messages for each in together))
+    alone = start(is_alone=True)
+    for each in together:
+        time.sleep(1)
+        assert (alone.end, [*alone.messages]) == (None, [])
+        each.kill()
+    eventually(lambda: alone.messages)
+    alone.kill()
+
+
+def test_a_child_has_a_cpu_limit_even_if_it_cannot_change_its_score(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def refuse(*_: object) -> None:
+        raise PermissionError
+
+    monkeypatch.setattr(Path, "write_text", refuse)
+    child = forks.Child(lambda: [b"%d" % resource.getrlimit(resource.RLIMIT_CPU)[0]], lambda: None)
+    eventually(lambda: child.end)
+    assert [*map(int, child.messages)] == [forks.MAX_CPU_S]
+
+
 def test_a_member_without_forks_gives_up_snapshots_that_have_killed_it(tmp_path: Path) -> None:
     for _ in range(2):
         ProcessHost(tmp_path).progress[IN_SNAPSHOT] = 1
@@ -276,12 +346,60 @@ def test_a_deadly_retry_fails_alone_and_its_method_stays_isolated() -> None:
             value(outcome)
 
 
+def test_after_a_failover_a_method_is_trusted_once_it_has_returned_in_a_child(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def runs_in_member() -> bool:
+        asked = Query("read", group.arguments("read", (lambda _: os.getpid(),)))
+        return bool(value(*wait(group, send(group, asked))) == os.getpid())
+
+    seconds, host = [0.0], ProcessHost(None)
+    group = member(host)
+    monkeypatch.setattr(host, "now", lambda: seconds[0])
+    assert runs_in_member()
+    group.machines[0].note_failure()
+    assert [runs_in_member(), runs_in_member()] == [False, False]
+    seconds[0] = 86400.0
+    assert [runs_in_member(), runs_in_member()] == [False, True]
+    for _ in range(2):  # nobody has sent a retry
+        with pytest.raises(raycons.Refused, match="SIGSEGV"):
+            value(*wait(group, send(group, Query("crash", group.arguments("crash", ())))))
+        seconds[0] += 86400.0
+    assert group.machines[0].status()["isolated_queries"] == ("crash",)
+
+
+def test_queries_that_block_on_a_lock_stay_in_children_and_leave_one_for_other_methods(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    group = member()
+    blocked = [send(group, retry(group, lambda _: queue.Queue().get())) for _ in range(20)]
+    until = time.monotonic() + 2 * forks.DEADLOCK_TICKS * forks.TICK_S
+    eventually(lambda: (group.machines[0].step(), time.monotonic() > until)[1])
+    with pytest.raises(raycons.Refused, match="SIGSEGV"):
+        value(*wait(group, send(group, Query("crash", group.arguments("crash", ())))))
+    monkeypatch.setattr(isolated_queries, "CALL_LIMIT_S", 0)
+    for each in blocked:
+        with pytest.raises(raycons.Refused, match="query read has failed"):
+            value(*wait(group, each))
+
+
+def test_a_child_that_waits_for_a_pool_of_threads_counts_as_hung() -> None:
+    def work() -> Iterator[bytes]:
+        with forks.allow_waiting():
+            yield pool.submit(bytes).result()
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(int).result()
+        child = forks.Child(work, lambda: None)
+        assert eventually(lambda: child.end) is forks.End.HUNG
+
+
 def test_the_retries_after_a_failover_share_one_child() -> None:
     group = member()
     asked = retry(group, lambda _: os.getpid())
     requests = [send(group, asked) for _ in range(50)]
     [pid] = {value(*wait(group, each)) for each in requests}
-    assert pid != os.getpid() == group.query("read", lambda _: os.getpid())
+    assert pid != os.getpid()
 
 
 def test_a_slow_retry_delays_no_other_and_ends_at_the_limit(

@@ -3,6 +3,7 @@
 import copy
 import sys
 import tempfile
+import tracemalloc
 from collections.abc import Callable
 from functools import partial
 from typing import IO, Any
@@ -127,6 +128,43 @@ def test_fetched_results_go_to_no_file_and_abandoned_ones_expire(
     follower.seconds += large_results.KEPT_S + 1
     group.machines[1].step()
     assert [file.closed for file in follower.files] == [True]
+
+
+@pytest.mark.parametrize("is_replay", [False, True])
+def test_the_limit_on_results_holds_within_an_entry(
+    monkeypatch: pytest.MonkeyPatch, is_replay: bool
+) -> None:
+    monkeypatch.setattr(large_results, "KEPT_BYTES", MIB)
+    group = Group(Store, members=1)
+    tracemalloc.start()
+    group.commit(*[call_of("take", 500 * KIB)] * 40)
+    if is_replay:
+        tracemalloc.reset_peak()
+        group.restart(0)
+    _, peak_bytes = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert peak_bytes < 7 * MIB
+
+
+def test_a_snapshot_needs_room_and_only_one_that_frees_space_gets_the_spare_room() -> None:
+    def is_stored(size_bytes: int) -> bool:
+        before = machine.snapshots.count
+        group.call("fill", size_bytes)
+        group.snapshot()
+        assert ("no room" in machine.status()["snapshot_problem"]) == (
+            machine.snapshots.count == before
+        )
+        return machine.snapshots.count > before
+
+    group, host = Group(Store, members=1), Host()
+    group.restart(0, host)
+    machine = group.machines[0]
+    assert is_stored(900 * KIB)
+    host.room_bytes, host.freeing_room_bytes = 0, 300 * KIB
+    assert [*map(is_stored, (900 * KIB, 400 * KIB, 200 * KIB, 200 * KIB))] == [0, 0, 1, 0]
+    host.room_bytes = MIB
+    group.idle(16)  # without a call
+    assert (machine.snapshots.count, machine.status()["snapshot_problem"]) == (3, "")
 
 
 def test_a_slow_upgrade_leaves_the_loop_free_and_its_caller_fetches_the_outcome() -> None:

@@ -179,7 +179,16 @@ def test_the_status_shows_the_exception_of_a_timer() -> None:
     assert group.machines[1].status()["timer_failure"].endswith("ValueError: 1 error in a field")
 
 
-def test_a_dropped_timer_never_runs() -> None:
+def test_timers_wait_while_the_disks_have_no_room_for_calls() -> None:
+    group, host = Group(Alarms, members=1), Host()
+    group.restart(0, host)
+    group.call("set", 0, "late")
+    for host.is_disk_exhausted, expected in ((True, []), (False, ["late"])):
+        group.idle()
+        assert rung(group) == expected
+
+
+def after_a_dropped_timer() -> Group:
     group, host = Group(Alarms, members=1), Host()
     group.call("set", 0, "deadly")
     group.call("set", 0, "next")
@@ -188,7 +197,25 @@ def test_a_dropped_timer_never_runs() -> None:
     assert not group.machines[0].is_ready(4)
     group.machines[0].lifecycle.look_ahead([Skip(id)])
     group.commit(RunTimer(), RunTimer(), RunTimer())
+    group.time_us += 3600_000_000  # until the operator has noticed
+    group.commit(RunTimer())  # of another replica
+    group.snapshot()
     group.restart(0)
+    group.commit(Skip(id))
+    group.idle(110)
+    assert (rung(group), group.machines[0].status()["timers_paused"]) == ([], True)
+    return group
+
+
+def test_a_dropped_timer_never_runs_and_the_others_resume_after_a_pause() -> None:
+    (group := after_a_dropped_timer()).restart(0)
+    group.idle(11)
+    assert (rung(group), group.machines[0].status()["timers_paused"]) == (["next"], False)
+
+
+def test_an_upgrade_ends_the_pause_after_a_dropped_timer() -> None:
+    (group := after_a_dropped_timer()).install(Alarms, version=1)
+    group.idle(1)
     assert rung(group) == ["next"]
 
 

@@ -1,4 +1,8 @@
-"""What a member does for a user's object between entries. It is pure, so the simulator runs it."""
+"""What a member does for a user's object between entries. It is pure, so the simulator runs it.
+
+A member that is restoring its copy may win an election, because no other may have its log, or be
+ready. It then hands over to the first member that reports that it can serve.
+"""
 
 import contextlib
 from collections.abc import Iterator
@@ -6,8 +10,9 @@ from random import Random
 
 import msgspec
 
-from raycons.consensus.contract import EntryKind
+from raycons.consensus.contract import NEVER, EntryKind
 from raycons.runtime.member.engine import Engine
+from raycons.runtime.member.protocol import CopyReport
 from raycons.runtime.member.serving.applier import command_of
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.objects.process.host import Host
@@ -18,6 +23,7 @@ from raycons.runtime.state_machines.sessions import InternalCommand
 
 UPKEEP_S = 0.25
 BUSY_S = 0.005  # while it stores a snapshot, or queries wait for a child
+HANDOVER_S = 0.5  # for which a member is unable to serve, before another one takes over
 RETRY_S = 10.0  # before a member runs a call again that has killed it, but not the others
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -36,6 +42,7 @@ class ObjectUpkeep:
         self._retry_at: float | None = None
         self._marker: Skip | None = None
         self._look_at = 0.0
+        self._unable_since = NEVER
 
     @property
     def pause_s(self) -> float:
@@ -47,6 +54,8 @@ class ObjectUpkeep:
         if now >= self._look_at:
             self._look_at = now + UPKEEP_S / 2
             self._look_ahead(engine, now)
+            self._report(engine, now)
+            self._hand_over(engine, now)
             # Under another Python, the user may have to return to the release that wrote the store.
             if self._machine.instance is not None:
                 engine.replica.versions.offered = engine.replica.versions.newest
@@ -61,6 +70,34 @@ class ObjectUpkeep:
         """Try to put a `Skip` into the log, if this member has stopped at that call."""
         if (stopped := self._host.stopped) is not None and stopped.id == id:
             engine.propose(_command(Skip(id)), now)
+
+    def _report(self, engine: Engine, now: float) -> None:
+        """See `peer_copies`."""
+        machine, copies = self._machine, engine.peer_copies
+        isolated, instance = machine.queries.isolated, machine.instance
+        isolated.note_version(0 if instance is None else instance.info.version)
+        version = isolated.version
+        for report in copies.recent(now).values():
+            if report.version == version:
+                isolated.note_deadly(report.deadly)
+        if (
+            not machine.can_serve
+            or self._unable_since < NEVER
+            or isolated.deadly
+            or copies.unable(now)
+        ):
+            applied = engine.state.applied[0]
+            engine.report_copy(CopyReport(machine.can_serve, applied, version, isolated.deadly))
+        self._unable_since = NEVER if machine.can_serve else min(self._unable_since, now)
+
+    def _hand_over(self, engine: Engine, now: float) -> None:
+        copies, able = engine.peer_copies, []
+        if now >= self._unable_since + HANDOVER_S:
+            # If this member has stopped at a call, one that is not past it would stop there, too.
+            able = copies.able(now, engine.state.applied[0] + (self._host.stopped is not None))
+        copies.substitute = self._random.choice(able) if able else 0
+        if able and engine.is_leader and not engine.replica.transferee:
+            engine.replica.transfer(copies.substitute, now)  # it refuses a learner
 
     def _look_ahead(self, engine: Engine, now: float) -> None:
         """See `objects.process.skips`."""

@@ -17,6 +17,7 @@ from raycons.runtime.objects.determinism import substitutes
 from raycons.runtime.objects.determinism.mutations import watch_defaultdicts
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.objects.process.process_host import ProcessHost
+from raycons.runtime.ray_internals.process import memory_threshold
 from raycons.runtime.state_machines.contract import Machine, State
 from raycons.runtime.state_machines.kv.settings import KeyValueSettings
 
@@ -37,7 +38,7 @@ class UserObject:
         substitutes.install_for_good()
         modules.is_lasting = True
         watch_defaultdicts()
-        self.host = ProcessHost(directory)
+        self.host = ProcessHost(directory, memory_threshold())
 
     def make_machine(
         self, state: State, limits: KeyValueSettings, may_delete: Callable[[int], bool]
@@ -55,6 +56,8 @@ class UserObject:
         while not shell.stopped:
             woken.clear()
             host.keep_watchdog()
+            host.room_bytes, host.freeing_room_bytes = shell.snapshot_room_bytes
+            host.is_disk_exhausted = shell.is_disk_exhausted
             shell.run(partial(upkeep.step, cast(Engine, shell.engine)))
             host.garbage.collect_if_due()
             with contextlib.suppress(TimeoutError):

@@ -19,5 +19,6 @@ announced_digests   computes a digest at the same index on all members
 archiving        tracks the archive's progress, and the requests that wait for it
 management       handles membership changes
 separate_roles   requests in MultiPaxos with separate roles
+peer_copies      whether the other members can serve a user's object
 probes           limits the clients' probes that a replica forwards to the leader
 """

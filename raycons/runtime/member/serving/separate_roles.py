@@ -84,6 +84,24 @@ class ReplicaService(ClientService):
         frames = max_frames(configuration)
         return LeaderHint(0, server, addresses, configuration.version, max_frames=frames)
 
+    def connection_lost(self, peer: ReplicaId) -> None:
+        """See ClientService: the clients of a replica move without an election."""
+        super().connection_lost(peer)
+        if self._user_code and peer in self._replica.configuration.playing(Duty.REPLICA):
+            self._user_code.note_failure()
+
+    def leader_elected(self, term: Term, leader: ReplicaId) -> None:
+        """See ClientService: a leader runs no queries."""
+        self.announce_leader(term, leader)
+
+    def handle_request(self, client: ClientId, message: Any, now: float) -> bool:
+        """See ClientService: a replica that cannot serve names one that can."""
+        if (other := self.copies.substitute) and type(message) in (Submit, Read):
+            text = "it is not ready to serve the object"
+            self._requests.refuse(client, message.request, RefusalCode.NOT_LEADER, other, text)
+            return True
+        return super().handle_request(client, message, now)
+
     def _serves_long_polls(self) -> bool:
         """See ClientService: the leader accepts no clients."""
         return True

@@ -52,6 +52,7 @@ from raycons.runtime.member.serving.gathering import (
 )
 from raycons.runtime.member.serving.management import CODES, plan_change
 from raycons.runtime.member.serving.pacing import AnswerPacer
+from raycons.runtime.member.serving.peer_copies import PeerCopies
 from raycons.runtime.member.serving.pending_polls import PendingPolls
 from raycons.runtime.member.serving.probes import ProbeSampler
 from raycons.runtime.member.serving.requests import (
@@ -105,6 +106,8 @@ class ClientService:
         self.read_pacer: AnswerPacer[_ReadyRead] = AnswerPacer(ports, self._query)
         self.command_pacer = CommandPacer(state, ports, self._admit, self._is_pending)
         self.probes = ProbeSampler()
+        self.copies = PeerCopies()
+        self._last_leader: ReplicaId = 0
         self.led_until = -NEVER  # if it was the leader before
         self.gathered: list[Arrival] = []  # the commands for `propose_gathered`
         self.window = WindowShare()
@@ -141,6 +144,17 @@ class ClientService:
         """Send the members' current addresses to all clients."""
         self._addresses = addresses
         self.announce_leader(self._replica.term, self._replica.leader)
+
+    def connection_lost(self, peer: ReplicaId) -> None:
+        """The connection to another member has ended."""
+        self.copies.forget(peer)
+
+    def leader_elected(self, term: Term, leader: ReplicaId) -> None:
+        """This member has learned of a leader."""
+        if self._user_code is not None and self._last_leader not in (0, leader):
+            self._user_code.note_failure()
+        self._last_leader = leader
+        self.announce_leader(term, leader)
 
     def announce_leader(self, term: Term, leader: ReplicaId) -> None:
         """Tell all clients who the leader is."""
@@ -427,7 +441,14 @@ class ClientService:
         if self._replica.role == "leader" and action.to == self._replica.id:
             self._ports.respond(client, MembershipChanged(request, 0, action.to))
             return
-        refusal = self._replica.transfer(action.to, now)
+        to, unable = action.to, self.copies.unable(now)
+        if unable and not to:
+            to = min({*self.copies.able(now)} & {*self._replica.configuration.voters}, default=0)
+        if to in unable or (unable and not to):  # the client keeps trying
+            text = f"member {to or min(unable)} is not ready to serve the object"
+            self._requests.refuse(client, request, RefusalCode.UNAVAILABLE, 0, text)
+            return
+        refusal = self._replica.transfer(to, now)
         if refusal is None:
             self._requests.add_transfer(client, request)
         else:

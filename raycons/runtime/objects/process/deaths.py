@@ -44,6 +44,7 @@ class DeathRecord:
         self.words = words = cast(MutableSequence[int], memoryview(self._memory).cast("q"))
         self._method = ""
         self._suspects = {each.call.id: each for each in self._load()}  # the latest last
+        self.has_died_in_query = words[RUNNING] < 0
         if words[RUNNING] and words[KILLED_AFTER_S]:
             self.blame(f"it ran for more than {words[KILLED_AFTER_S]} s", MAX_DEATHS)
         elif words[RUNNING]:

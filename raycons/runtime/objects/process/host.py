@@ -40,10 +40,15 @@ class Host:
         step_bytes: how much of a snapshot to store at a time.
         step_s: the pause between two such steps.
         snapshot_deaths: how many processes in a row have died while a thread took a snapshot.
+        has_died_in_query: whether the last process has.
+        room_bytes: the size of a snapshot that fits on the disk.
+        freeing_room_bytes: likewise, if it frees space. This includes the disk's spare room.
+        is_disk_exhausted: whether the disks have no room even for small calls.
     """
 
     interrupts: tuple[type[BaseException], ...] = (KeyboardInterrupt,)  # in the user's process
-    can_fork = reveals_stamps = False
+    can_fork = reveals_stamps = has_died_in_query = is_disk_exhausted = False
+    room_bytes = freeing_room_bytes = sys.maxsize
     step_bytes, step_s = sys.maxsize, 0.0
     snapshot_deaths = 0
 
@@ -83,6 +88,9 @@ class Host:
     def fork(self, work: Work, *, is_urgent: bool = False) -> Child | None:
         """Do work in a copy of the process; None if there can be no such copy."""
         return None
+
+    def take_turn(self, *, is_alone: bool) -> None:
+        """In such a copy: wait for the snapshots of other members, if they do not fit together."""
 
     def wake(self) -> None:
         """Have the member do its upkeep soon. Any thread may call this."""

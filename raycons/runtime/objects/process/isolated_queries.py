@@ -1,29 +1,31 @@
 """Runs queries in a child process, where they can neither kill nor block the member.
 
-A client that gets no answer cannot know whether its query has caused that. So the second attempt
-runs here, and so does a method that has killed a child before. One child runs all the queries that
-wait, because every client sends some after a failover.
+When a member fails, nobody knows whether a query has caused that, and its clients bring their
+queries to another one. So that member trusts no method for a few seconds, and after that only one
+that has returned in a child. A method that has killed or blocked a child is never trusted again.
+One child runs all the queries that wait, because every client sends some after a failover.
 
 A query is answered from the state at the time of the fork. That is later than the moment at which
 the member was allowed to answer it, which every read level permits.
 
-The member itself answers a query that hangs in a child, or fails there for lack of an open file.
+The member itself answers a query that needs its threads or its open files.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
+from msgspec.structs import astuple
 
 from raycons.config import MIB
 from raycons.runtime.objects.process.host import CALL_LIMIT_S, Host
 from raycons.runtime.state_machines.kv.objects import CallOutcome, Examine, Query, Status
-from raycons.runtime.system.forks import End, needs_parent
+from raycons.runtime.system.forks import End, allow_waiting, needs_parent
 
 if TYPE_CHECKING:
     from raycons.runtime.system.forks import Child
@@ -32,7 +34,7 @@ ANSWER_BYTES = 2 * MIB  # queries after this many bytes of results are left for 
 SLOW_S = 0.2  # after this time, the queries behind a slow one get another child
 MAX_CHILDREN = 4
 FORK_RATIO = 4  # the time between two forks, as a multiple of the time that one takes
-SUSPECTED_S = 600.0
+DISTRUST_S = 3.0  # in which the clients of a failed member arrive
 
 Risky = Query | Examine
 Outcomes = dict[int, CallOutcome]  # by the position in the request
@@ -45,11 +47,20 @@ _decode = msgspec.msgpack.Decoder(CallOutcome).decode
 class _Request:
     queries: dict[int, Risky]
     done: Callable[[Outcomes], None] | None  # None: it has been answered
+    since: float
     outcomes: Outcomes = field(default_factory=dict)
     size_bytes: int = 0
 
 
-_Task = tuple[_Request, int]
+class _Task(NamedTuple):
+    request: _Request
+    position: int
+    asked: Risky
+    method: str  # "" for an `Examine`
+
+    @property
+    def is_open(self) -> bool:
+        return self.request.done is not None and self.position not in self.request.outcomes
 
 
 @dataclass(eq=False)
@@ -74,30 +85,55 @@ class IsolatedQueries:
         answer: Callable[[Risky], CallOutcome],
         refuse: Callable[[Risky, str], CallOutcome],
     ) -> None:
-        self.is_possible = host.can_fork
+        self.deadly: tuple[str, ...] = ()  # the methods that have killed or blocked a child
+        self.version = 0  # of the class that has these
         self._host, self._answer, self._refuse = host, answer, refuse
         self._waiting: list[_Task] = []
         self._runs: list[_Run] = []
-        self._suspects: dict[str, float] = {}  # methods, and until when
-        self._fork_at = 0.0
+        self._needs_member: set[str] = set()  # methods that hang in a child
+        self._trusted: set[str] | None = None  # None: all of them
+        self._trusts_at = self._fork_at = 0.0
+        if host.has_died_in_query:
+            self.distrust_all()
 
     @property
     def in_use(self) -> bool:
         """Whether `step` has anything to do."""
         return bool(self._waiting or self._runs)
 
+    def distrust_all(self) -> None:
+        """A member may have failed because of a query."""
+        self._trusted, self._trusts_at = set(), self._host.now() + DISTRUST_S
+
+    def note_deadly(self, methods: Iterable[str]) -> None:
+        """These have killed or blocked a child, maybe that of another member."""
+        self.deadly = tuple(sorted({*self.deadly, *methods} - {""}))
+
+    def note_version(self, version: int) -> None:
+        """Forget what was wrong with older versions of the class."""
+        if version > self.version:
+            self.version, self.deadly, self._needs_member = version, (), set()
+
     def is_risky(self, asked: object) -> bool:
         """Whether a query belongs here."""
-        if type(asked) is not Query and type(asked) is not Examine:
-            return False
-        if self._suspects and type(asked) is Query and asked.method in self._suspects:
-            return self.is_possible and self._suspects[asked.method] > self._host.now()
-        return asked.is_retry and self.is_possible
+        if type(asked) is Query:
+            method, trusted = asked.method, self._trusted
+            if asked.is_retry:  # this may be the only sign of a member that hangs
+                self.distrust_all()
+            elif method not in self.deadly and (trusted is None or method in trusted):
+                return False
+            return self._can_isolate(method)
+        return type(asked) is Examine and asked.is_retry and self._can_isolate("")
+
+    def _can_isolate(self, method: str) -> bool:
+        return self._host.can_fork and (method not in self._needs_member or method in self.deadly)
 
     def add(self, queries: dict[int, Risky], done: Callable[[Outcomes], None]) -> None:
         """Run the queries of one request. `done` gets the outcomes that fit into its answer."""
-        request = _Request(queries, done)
-        self._waiting += [(request, position) for position in queries]
+        request = _Request(queries, done, self._host.now())
+        self._waiting += [
+            _Task(request, at, asked, getattr(asked, "method", "")) for at, asked in queries.items()
+        ]
         self._host.wake()
 
     def step(self, is_restored: bool) -> None:
@@ -105,70 +141,100 @@ class IsolatedQueries:
         for run in [*self._runs]:
             self._collect(run)
         now = self._host.now()
-        if not self._waiting or now < self._fork_at or len(self._runs) >= MAX_CHILDREN:
+        if not self._waiting or now < self._fork_at:
             return
-        tasks, self._waiting = [task for task in self._waiting if task[0].done], []
-        tasks.sort(key=lambda task: task[1])  # a request needs its first outcomes first
-        queries = [request.queries[position] for request, position in tasks]
-        child = None
-        if tasks and is_restored and self.is_possible:
-            child = self._host.fork(partial(self._run_all, queries), is_urgent=True)
-        if child is None:
-            for task, asked in zip(tasks, queries, strict=True):
-                self._finish(task, partial(self._answer, asked))
-        else:
-            self._runs.append(_Run(child, deque(tasks), now))
+        tasks, child = self._take_tasks(now, is_restored), None
+        if tasks:
+            work = partial(self._run_all, [task.asked for task in tasks])
+            child = self._host.fork(work, is_urgent=True)
             self._fork_at = now + FORK_RATIO * (self._host.now() - now)
+        if child is not None:
+            self._runs.append(_Run(child, deque(tasks), now))
+            return
+        for task in tasks:
+            if task.method in self.deadly:
+                self._fail(task, "it has killed a process before, and the member cannot fork")
+            else:
+                self._finish(task, partial(self._answer, task.asked))
+
+    def _take_tasks(self, now: float, is_restored: bool) -> list[_Task]:
+        """Those for the next child. The last child is kept for methods that none is stuck in."""
+        tasks, waiting, self._waiting = [], self._waiting, []
+        free = MAX_CHILDREN - len(self._runs)
+        running = {run.tasks[0].method for run in self._runs}
+        for task in (each for each in waiting if each.is_open):
+            if not (is_restored and self._can_isolate(task.method)):
+                self._finish(task, partial(self._answer, task.asked))
+            elif task.method in self.deadly and now > task.request.since + CALL_LIMIT_S:
+                self._fail(task, "it has waited for earlier ones, which crash or hang")
+            else:
+                has_child = free > (task.method in running)
+                (tasks if has_child else self._waiting).append(task)
+        doubtful = running.union(self.deadly)
+        # A request needs its first outcomes first.
+        return sorted(tasks, key=lambda task: (task.method in doubtful, task.position))
 
     def _run_all(self, queries: Sequence[Risky]) -> Iterator[bytes]:
         """In the child."""
         size_bytes = 0
-        for asked in queries:
-            began = self._host.now()
-            yield (data := _encode(self._answer(asked)))
-            size_bytes += len(data)
-            if size_bytes > MAX_CHILDREN * ANSWER_BYTES or self._host.now() > began + SLOW_S:
-                return
+        with allow_waiting():
+            for asked in queries:
+                began = self._host.now()
+                yield (data := _encode(self._answer(asked)))
+                size_bytes += len(data)
+                if size_bytes > MAX_CHILDREN * ANSWER_BYTES or self._host.now() > began + SLOW_S:
+                    return
 
     def _collect(self, run: _Run) -> None:
         child, tasks, end, now = run.child, run.tasks, run.child.end, self._host.now()
+        returned = set()
         while child.messages and tasks:
-            task = tasks.popleft()
+            returned.add((task := tasks.popleft()).method)
             self._finish(task, partial(self._outcome_of, task, child.messages.popleft()))
             run.since = now
         failure = ""
-        if tasks and end is End.DIED:
-            failure = f"the process that ran it {child.cause}"
+        if tasks and end is End.HUNG and tasks[0].method not in self.deadly:
+            self._needs_member.add(tasks[0].method)
+        elif tasks and end not in (None, End.DONE):
+            failure = f"the process that ran it {'hung' if end is End.HUNG else child.cause}"
         elif tasks and end is None and now > run.since + self._limit_s(tasks[0]):
             failure = f"it ran for more than {self._limit_s(tasks[0])} s"
         if failure:
-            request, position = task = tasks.popleft()
-            if type(asked := request.queries[position]) is Query:
-                self._suspects[asked.method] = now + SUSPECTED_S
-            self._finish(task, partial(self._refuse, asked, failure))
-        self.is_possible &= end is not End.HUNG
+            self.note_deadly([(failed := tasks.popleft()).method])
+            self._fail(failed, failure)
+            for task in (*tasks, *self._waiting):  # each would take a child of its own
+                if task.method and astuple(task.asked)[:3] == astuple(failed.asked)[:3]:
+                    self._fail(task, failure)
         if failure or end is not None or not tasks:
             child.kill()
             self._runs.remove(run)
             self._waiting += tasks
         while len(tasks) > 1 and now > run.since + SLOW_S and run in self._runs:
             self._waiting.append(tasks.pop())
+        if returned and self._trusted is not None and now >= self._trusts_at:
+            self._trusted |= returned - self._methods_from_before(self._trusts_at)
+
+    def _methods_from_before(self, time: float) -> set[str]:
+        tasks = (*self._waiting, *(task for run in self._runs for task in run.tasks))
+        return {task.method for task in tasks if task.request.since < time}
 
     def _outcome_of(self, task: _Task, message: bytes) -> CallOutcome:
-        outcome, (request, position) = _decode(message), task
+        outcome = _decode(message)
         if outcome.status is not Status.RETURNED and needs_parent(outcome.text):
-            return self._answer(request.queries[position])
+            return outcome if task.method in self.deadly else self._answer(task.asked)
         return outcome
 
     def _limit_s(self, task: _Task) -> int:
-        is_query = type(task[0].queries[task[1]]) is Query
-        return CALL_LIMIT_S + (0 if is_query else self._host.whole_object_s())
+        return CALL_LIMIT_S + (0 if task.method else self._host.whole_object_s())
+
+    def _fail(self, task: _Task, reason: str) -> None:
+        self._finish(task, partial(self._refuse, task.asked, reason))
 
     def _finish(self, task: _Task, outcome: Callable[[], CallOutcome]) -> None:
-        request, position = task
-        if (done := request.done) is None:
+        request = task.request
+        if (done := request.done) is None or not task.is_open:
             return
-        request.outcomes[position] = made = outcome()
+        request.outcomes[task.position] = made = outcome()
         request.size_bytes += len(made.value) + len(made.text)
         is_full = request.size_bytes > ANSWER_BYTES and min(request.queries) in request.outcomes
         if is_full or len(request.outcomes) == len(request.queries):

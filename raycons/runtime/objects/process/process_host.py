@@ -34,7 +34,7 @@ from raycons.runtime.objects.process.deaths import (
 from raycons.runtime.objects.process.garbage import GarbageCollector
 from raycons.runtime.objects.process.host import CALL_LIMIT_S, Host
 from raycons.runtime.stamps import current_stamp
-from raycons.runtime.system import forks, watchdog
+from raycons.runtime.system import forks, memory, watchdog
 from raycons.runtime.system.python import PYTHON
 
 log = logging.getLogger(__name__)
@@ -48,14 +48,15 @@ FREE_BYTES = 1024 * MIB  # that results leave on a disk, besides as much as they
 class ProcessHost(Host):
     """`directory` is that of the member's store; None if the store is in memory.
 
-    Such a store would end with the process, so it has no watchdog.
+    Such a store would end with the process, so it has no watchdog. `memory_share` is the part of
+    the memory at which Ray kills workers.
     """
 
     interrupts = ()  # nobody presses Ctrl-C here, so the method has raised it on every member
     can_fork = forks.CAN_FORK
     step_bytes, step_s = 256 * KIB, 0.005
 
-    def __init__(self, directory: Path | None) -> None:
+    def __init__(self, directory: Path | None, memory_share: float = 1.0) -> None:
         super().__init__()
         self.on_wake: Callable[[], object] = lambda: None
         self.garbage = GarbageCollector()
@@ -63,6 +64,8 @@ class ProcessHost(Host):
         self._deaths = DeathRecord(map_file(directory))
         self.progress, self.stops = self._deaths.words, self._deaths.stops()
         self.snapshot_deaths = self._deaths.words[SNAPSHOT_DEATHS]
+        self.has_died_in_query = self._deaths.has_died_in_query
+        self._memory = memory.MemoryLimit(memory_share)
         self._blocks = sys.getallocatedblocks()  # without the object
         self._watchdog: subprocess.Popen[bytes] | None = None
 
@@ -122,11 +125,17 @@ class ProcessHost(Host):
             self.progress, self._deaths = [0, 0], DeathRecord(map_file(None))
             yield from work()
 
+        niceness = 0 if is_urgent else forks.NICENESS
         try:
-            return forks.Child(unrecorded, self.wake, 0 if is_urgent else forks.NICENESS)
+            return forks.Child(unrecorded, self.wake, niceness, self._memory.left_bytes)
         except OSError as error:
             log.warning("event=no-child-process reason=%r", error)
             return None
+
+    def take_turn(self, *, is_alone: bool) -> None:
+        """See Host."""
+        with forks.allow_waiting():
+            memory.take_turn(is_alone=is_alone)
 
     def wake(self) -> None:
         """See Host."""

@@ -57,12 +57,14 @@ from raycons.runtime.user_code.program import package_of
 from raycons.util.formatting import shortened
 
 MAX_RESULT_BYTES = 8 * MIB
+SMALL_BYTES = 256  # of a result that an answer always has room for
 MAX_TEXT = 8000  # characters of a traceback
 
 # Other members may not get these, so they are no result: the member stops instead.
 HOST_FAULTS = (MemoryError, ImportError, PythonMismatch)
 
 Ending = tuple[Status, bytes, str]  # as in `CallOutcome`
+Fit = Callable[[CallOutcome], CallOutcome]  # see `LargeResults.fit`
 _RETURNED = Status.RETURNED  # looking up a member of an enum takes as long as a small method
 NONE = pickle.dumps(None, PROTOCOL)
 _loads, _dumps_plain = pickle.loads, pickle.dumps
@@ -142,6 +144,7 @@ class Instance:
             contents = images.load(image.data, table, imported, orders_sets=image.orders_sets)
             made.adopt(contents, table.find)
         table.decimal = contents.decimal or table.decimal
+        made.timers.paused_until_us = image.timers_paused_until_us
         return made, contents
 
     def adopt(self, contents: images.Contents, owner: Callable[[str], type | None]) -> None:
@@ -177,6 +180,7 @@ class Instance:
         notices: int = 0,
         skipped: Container[int] = (),
         *,
+        fit: Fit | None = None,
         has_timers: bool = True,
     ) -> list[CallOutcome]:
         """Run consecutive calls, of which the first has this id and follows `revision`."""
@@ -200,6 +204,8 @@ class Instance:
                 else:
                     status, value, text = self._run(call, table, results)
                 outcomes.append(CallOutcome(revision, id, time_us, value, notices, status, text))
+                if fit is not None and len(value) + len(text) > SMALL_BYTES:
+                    outcomes[-1] = fit(outcomes[-1])
                 id += 1
         progress[RUNNING], progress[FINISHED] = 0, max(progress[FINISHED], id - 1)
         return outcomes
@@ -383,6 +389,7 @@ class Instance:
         dumped = images.dump(self.value, self.timers.stored(), table, is_complete=for_adoption)
         names = tuple(table.by_key), tuple(sorted({*dumped.names, *table.names})), self.parameters()
         image = Image(*head, dumped.data, table.aliases, table.by_name, True, *names)
+        image = replace(image, timers_paused_until_us=self.timers.paused_until_us)
         if for_adoption and not self.is_deterministic:  # its fields have times of this host
             date_us = int.from_bytes(self._host.stamp()[:DATE_BYTES])
             sources = StoredSources(date_us, date_us / 1e6 - self._host.now())

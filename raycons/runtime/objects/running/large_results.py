@@ -17,10 +17,10 @@ import msgspec
 
 from raycons.config import MIB
 from raycons.runtime.objects.process.host import Host
+from raycons.runtime.objects.running.instance import SMALL_BYTES
 from raycons.runtime.state_machines.kv.objects import CallOutcome, Fetched, Status
 
 ANSWER_BYTES = 2 * MIB  # after so much in one answer, it takes only small results
-SMALL_BYTES = 256
 KEPT_BYTES = 256 * MIB  # in memory, and in each file
 REPORTED_BYTES = 32 * MIB  # of fetched results, for one entry in the log
 KEPT_S = 600.0  # in a file, for a caller that may have died
@@ -49,20 +49,32 @@ class LargeResults:
         self._awaited: set[int] = set()  # of the kept ones
         self._unreported: dict[int, int] = {}  # the sizes of those that were fetched here
         self._room_bytes = ANSWER_BYTES
+        self._fitting: list[CallOutcome] = []  # of the running record
 
     def begin_answer(self) -> None:
         """The next outcomes belong to a new command."""
         self._room_bytes = ANSWER_BYTES
 
-    def fit(self, outcomes: list[CallOutcome]) -> list[CallOutcome]:
-        """The outcomes for the answer."""
-        room_bytes = self._room_bytes
-        for each in outcomes:
-            room_bytes -= len(each.value) + len(each.text)
-        self._room_bytes = room_bytes
+    def fit(self, outcome: CallOutcome) -> CallOutcome:
+        """The outcome for the answer. Call it before the next call runs, to bound the memory."""
+        self._room_bytes -= _size(outcome)
+        self._fitting.append(outcome)
+        if self._room_bytes >= 0:
+            return outcome
+        # Keep the earlier ones too, so that members agree on which of them they have.
+        deferred, self._fitting = [*map(self.keep, self._fitting)], []
+        return deferred[-1]
+
+    def fit_all(self, outcomes: list[CallOutcome]) -> list[CallOutcome]:
+        """The outcomes of a record's calls, once `fit` has seen the last."""
+        self._fitting.clear()
         if self._room_bytes >= 0:
             return outcomes
-        return [each if _size(each) <= SMALL_BYTES else self.keep(each) for each in outcomes]
+        return [_deferred(each) if _size(each) > SMALL_BYTES else each for each in outcomes]
+
+    def whole(self, outcome: CallOutcome) -> CallOutcome:
+        """The outcome that `fit` has got, if it is in memory."""
+        return self._kept.get(outcome.id, outcome) if outcome.status is Status.DEFERRED else outcome
 
     def keep(self, outcome: CallOutcome) -> CallOutcome:
         """Keep an outcome; returns the one that tells its caller to fetch it."""
@@ -76,7 +88,7 @@ class LargeResults:
                 self._awaited.remove(oldest.id)
                 with contextlib.suppress(OSError):  # its caller gets `ResultGone`
                     self._store(oldest)
-        return CallOutcome(outcome.revision, outcome.id, outcome.time_us, status=Status.DEFERRED)
+        return _deferred(outcome)
 
     def find(self, id: int) -> CallOutcome | None:
         """The outcome of a call, if it is still kept."""
@@ -120,6 +132,10 @@ class LargeResults:
         offset = file.tell()
         if file.write(data) == len(data):
             self._stored[outcome.id] = _Stored(file, offset, len(data), self._host.now())
+
+
+def _deferred(outcome: CallOutcome) -> CallOutcome:
+    return CallOutcome(outcome.revision, outcome.id, outcome.time_us, status=Status.DEFERRED)
 
 
 def _size(outcome: CallOutcome) -> int:

@@ -19,7 +19,7 @@ from raycons.errors import Refused
 from raycons.runtime.objects.images import Image
 from raycons.runtime.objects.process.host import FINISHED, RUNNING, Host
 from raycons.runtime.objects.process.skips import Skips
-from raycons.runtime.objects.running.instance import HOST_FAULTS, Ending, Instance, raised
+from raycons.runtime.objects.running.instance import HOST_FAULTS, Ending, Fit, Instance, raised
 from raycons.runtime.objects.running.large_results import LargeResults
 from raycons.runtime.objects.running.timer_schedule import TimerSchedule
 from raycons.runtime.objects.saving.adoption import UNCONFIRMED, Adoption
@@ -41,6 +41,7 @@ from raycons.runtime.state_machines.kv.objects import (
     Install,
     Results,
     RunTimer,
+    Skip,
     Status,
     StoppingDivergence,
     TryInstall,
@@ -125,7 +126,8 @@ class LocalCopy:
             self.note_format(record.format)
         try:
             if type(operation) is Call and self.instance is not None and self.runs_calls:
-                return self._call(self.instance, record, revision)
+                fit = _without_result if is_replay else self.large_results.fit
+                return self._call(self.instance, record, revision, fit)
             outcome = CallOutcome(revision, record.id, record.time_us)
             if isinstance(operation, Install):
                 outcome = replace(outcome, revision=revision + 1)
@@ -151,6 +153,8 @@ class LocalCopy:
                 self._take_part(operation, record.id)
             case Fetched(ids):
                 self.large_results.release(ids)
+            case Skip(id) if id > 0 and self.instance is not None:
+                self.instance.timers.note_skip(record.time_us)
         self.update_notices()
         return [outcome]
 
@@ -162,7 +166,9 @@ class LocalCopy:
 
     # --- calls ------------------------------------------------------------------------------------
 
-    def _call(self, instance: Instance, record: Record, revision: int) -> list[CallOutcome]:
+    def _call(
+        self, instance: Instance, record: Record, revision: int, fit: Fit
+    ) -> list[CallOutcome]:
         if self.on_call is not None:
             self.on_call(record)
         outcomes = instance.call_all(
@@ -173,8 +179,10 @@ class LocalCopy:
             revision,
             self.notices_sum,
             self.skips.ids,
+            fit=fit,
             has_timers=record.format >= BY_NAME_FORMAT,
         )
+        outcomes = self.large_results.fit_all(outcomes)
         self.changed = record.id + len(outcomes) - 1
         if instance.is_deterministic:
             self.comparison.ran(self.changed, record.time_us, instance.results)
@@ -253,7 +261,7 @@ class LocalCopy:
     # --- snapshots and comparisons ----------------------------------------------------------------
 
     def _take_checkpoint(self, record: Record, *, is_replay: bool) -> None:
-        """A member that is replaying, or still busy with the last snapshot, leaves this one out."""
+        """A member that is replaying, backing off, or busy with a snapshot, leaves this one out."""
         self.checkpoints.latest, instance = record.id, self.instance
         if instance is None:
             return
@@ -261,7 +269,12 @@ class LocalCopy:
         self.comparison.note_checkpoint(record.id)
         if not (is_replay or self.adoption.is_due):  # a snapshot does not say that one is due
             self.collect()
-            if not self.checkpoints.is_busy:
+            schedule, is_forced = (
+                self.checkpoints.schedule,
+                cast(Checkpoint, record.operations[0]).after < 0,
+            )
+            backs_off = schedule.backoff_s and not (is_forced or schedule.is_due(record.time_us))
+            if not (self.checkpoints.is_busy or backs_off):
                 self.checkpoints.start(instance, record.time_us, results)
 
     def collect(self) -> None:
@@ -290,3 +303,7 @@ class LocalCopy:
         # An upgrade may drop classes, so it has callers ask for the description, too.
         news = (self.notices, info.version) if self.checkpoints.by_name else self.notices
         self.notices_sum = crc32(_encode(news)) if news else 0
+
+
+def _without_result(outcome: CallOutcome) -> CallOutcome:
+    return replace(outcome, value=b"", text="")

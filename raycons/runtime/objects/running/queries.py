@@ -96,6 +96,7 @@ class Queries:
         def finish(outcomes: Outcomes) -> None:
             writing = [queries[at] for at, it in outcomes.items() if it.value == WRITES]
             self._note_writing(cast(Query, each).method for each in writing)
+            self.read_us = max(self.read_us, *(each.time_us for each in outcomes.values()))
             end = min(risky.keys() - outcomes.keys(), default=len(queries))
             reply(self._answer_all(queries[:end], outcomes))
 

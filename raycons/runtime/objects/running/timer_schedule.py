@@ -6,6 +6,7 @@ from itertools import dropwhile
 from raycons.runtime.objects.process.host import Host
 from raycons.runtime.objects.running.instance import Instance
 from raycons.runtime.objects.running.timers import Timers
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT
 from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv.objects import Status
 from raycons.util.formatting import brief
@@ -36,7 +37,8 @@ class TimerSchedule:
     @property
     def is_held(self) -> bool:
         """Whether to propose none now."""
-        return self._held_until is not None and self._host.now() < self._held_until
+        is_stopping = self._held_until is not None and self._host.now() < self._held_until
+        return is_stopping or self._host.is_disk_exhausted
 
     def hold(self, term: int) -> None:
         """Propose none for a while, because a new Python could not replay them.
@@ -63,6 +65,8 @@ class TimerSchedule:
         began, id = self._host.now(), record.id
         ran = instance.run_timer(id, record.time_us, record.stamp, is_dropped=is_dropped)
         timer, (status, _, text) = ran
+        if is_dropped and instance.timers and record.format >= STAMPED_FORMAT:
+            instance.timers.pause()
         self._timer_s += (self._host.now() - began - self._timer_s) / 8
         if timer is not None and status is Status.RAISED:
             call = f"{instance.info.name}.{timer.method}({', '.join(map(brief, timer.arguments))})"

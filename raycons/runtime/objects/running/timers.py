@@ -3,6 +3,9 @@
 The leader proposes one `RunTimer` for each timer that is due. That operation names no timer, but
 runs whichever is first at its place in the log. So a timer that was replaced or cancelled meanwhile
 does not run, and no member has to compare pickles of arguments.
+
+A timer that kills the members is seldom the only one. So once it is dropped, all timers pause,
+which lets an upgrade through. They resume with that upgrade, or else after `PAUSE_US`.
 """
 
 import gc
@@ -23,6 +26,7 @@ from raycons.runtime.user_code.by_value import CODE
 from raycons.util.formatting import brief
 
 MAX_TIMERS = 1_000_000
+PAUSE_US = 120_000_000  # part of the log's format
 
 Arguments = tuple[Any, ...]
 Stored = tuple[Any, ...]  # a `Timer` in a snapshot, and its digest if it has one
@@ -48,6 +52,7 @@ class Timers:
     gets_copies = True  # of the callers' arguments; if not, it acts as if it did
 
     def __init__(self, dumps: Callable[[Any], object], stored: Iterable[Stored] = ()) -> None:
+        self.paused_until_us = 0  # 0: none was dropped since the last one ran
         self._dumps = dumps
         self._numbers = count()
         self._by_call: dict[Key, tuple[int, int, str, Arguments]] = {}
@@ -66,7 +71,7 @@ class Timers:
     @property
     def next_us(self) -> int | None:
         """When the first one is due."""
-        return self._order[0][0] if self._by_call else None
+        return max(self._order[0][0], self.paused_until_us) if self._by_call else None
 
     def stored(self) -> list[Stored]:
         """All of them, in order."""
@@ -77,16 +82,26 @@ class Timers:
 
     def count_due(self, time_us: int) -> int:
         """How many are due."""
-        return int(self._order.bisect_left((time_us + 1,)))
+        return int(self._order.bisect_left((time_us + 1,))) * (time_us >= self.paused_until_us)
 
     def take_due(self, time_us: int) -> Timer | None:
         """Remove and return the first one, if it is due."""
-        if not self._order or self._order[0][0] > time_us:
+        if not self._order or self._order[0][0] > time_us or time_us < self.paused_until_us:
             return None
+        self.paused_until_us = 0
         due_us, _, method, arguments = self._order.pop(0)
         self._by_call.pop((method, arguments), None)
         self._forget_digest((method, arguments))
         return Timer(due_us, method, arguments)
+
+    def pause(self) -> None:
+        """One was dropped. The pause counts from the `Skip`, which may be hours later."""
+        self.paused_until_us = 2**62
+
+    def note_skip(self, time_us: int) -> None:
+        """The log has a `Skip` with this time."""
+        if self.paused_until_us:
+            self.paused_until_us = time_us + PAUSE_US
 
     def set(
         self, owner: Any, method: Any, due_us: int, arguments: Arguments, given: Any = ()

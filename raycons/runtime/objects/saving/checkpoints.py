@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from raycons.config import MIB
 from raycons.runtime.objects.process.host import Host
 from raycons.runtime.objects.running.instance import Instance
 from raycons.runtime.objects.saving.comparison import Comparison, describe
@@ -88,7 +89,8 @@ class Checkpoints:
         if job is None:
             return False
         if job.for_adoption:
-            self.offered = None if job.findings.needs_thread else job.pieces
+            fits = sum(map(len, job.pieces)) <= self._host.freeing_room_bytes
+            self.offered = None if job.findings.needs_thread else job.pieces * fits
             return True
         if job.findings.needs_thread:
             if instance is not None and changed <= job.checkpoint == self.latest:
@@ -103,9 +105,18 @@ class Checkpoints:
             self._writing = self._queries if comparison.has_changed(fields) else set()
         else:  # a restart has lost the digests at the checkpoint
             comparison.computed(Digests(job.checkpoint, fields, {}))
-        if self._results is not None and job.pieces:
+        if self._results is not None and job.pieces and self._has_room():
             self._unstored = job
         return True
+
+    def _has_room(self) -> bool:
+        """A snapshot may use the spare room only if it halves what the journal has stored."""
+        host, size_bytes = self._host, self.schedule.size_bytes
+        is_freeing = 2 * size_bytes <= self._journal.size_bytes
+        if size_bytes <= (host.freeing_room_bytes if is_freeing else host.room_bytes):
+            return True
+        self.schedule.back_off(f"the disk has no room for its {size_bytes / MIB:.1f} MiB")
+        return False
 
     def store(self) -> bool:
         """Write the next part of a snapshot to the state, if it is time; returns whether it has."""
@@ -128,12 +139,14 @@ class Checkpoints:
     def notices(self, name: str) -> dict[str, str]:
         """What callers of the class `name` should be warned about, by topic."""
         problem, lost = self.schedule.problem, ", ".join(self.schedule.lost)
-        found = self.comparison.found
+        found, remedy = self.comparison.found, "fix the object with a call, or in __upgrade__"
+        if self.schedule.backoff_s:
+            remedy = "give the members more room, or shrink the object"
         notices = {
             "divergence": "" if found.stops else describe(found, name),
             "snapshot": problem
             and f"there is no new snapshot of {name}, because {problem}. Every call is kept, so "
-            "restarts take longer and longer: fix the object with a call, or in __upgrade__",
+            f"restarts take longer and longer: {remedy}",
             "lost": lost
             and f"there is no new snapshot of {name}, because pickling loses or changes {lost}. "
             "Every call is kept, so restarts take longer and longer: save it in __reduce__, or "

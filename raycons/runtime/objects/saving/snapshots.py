@@ -5,11 +5,15 @@
 A member does the first three steps in a forked process, so calls wait only for the fork. If that
 process dies, the snapshot has failed. If it hangs, or cannot start or read the object, the member
 uses a thread from then on. Calls then wait for the first step, but heartbeats continue.
+
+A member that lacks the memory or the disk space for a snapshot keeps its journal, and tries again
+later, even if the object has not changed.
 """
 
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -37,6 +41,7 @@ BUSY_ENTRIES = 200  # since the last snapshot
 # members that are slower than the leader, and for an object that grows.
 PAUSE_RATIO = 15
 CRASH_S = 1.0  # a snapshot whose process has died counts as at least so much work
+FIRST_BACKOFF_S, MAX_BACKOFF_S = 15.0, 300.0  # after a lack of memory or disk space
 MAX_DEATHS = 2  # of a member in a snapshot on its own thread, before it takes no more
 
 
@@ -79,6 +84,7 @@ class SnapshotJob:
         self.findings = Findings()
         self.pause_s = self.duration_s = self.work_s = 0.0
         self.peak_bytes = 0  # of the child
+        self.lacks_memory = False
         self._instance = instance
         self._divergence = divergence
         self._host = host
@@ -87,9 +93,9 @@ class SnapshotJob:
         self._child: Child | None = None
         self._read: tuple[Image, Dump] | None = None
 
-    def fork(self) -> bool:
+    def fork(self, *, is_alone: bool) -> bool:
         """Begin in a child; False if there can be none."""
-        self._child = self._host.fork(self._in_child)
+        self._child = self._host.fork(partial(self._in_child, is_alone=is_alone))
         self.pause_s = self._host.now() - self._began
         return self._child is not None
 
@@ -123,10 +129,12 @@ class SnapshotJob:
                 self.findings = Findings(needs_thread="the forked process hung")
             else:
                 self.work_s = max(self.work_s, CRASH_S)
+                self.lacks_memory = child.end is End.OUT_OF_MEMORY
                 self.fail(f"the process that pickled it {child.cause}")
         return self._is_done
 
-    def _in_child(self) -> Iterator[bytes]:
+    def _in_child(self, *, is_alone: bool) -> Iterator[bytes]:
+        self._host.take_turn(is_alone=is_alone)
         findings, data = self.findings, b""
         if not (is_mapped := is_bound_to_process(self._instance.value)):
             self._pickle()
@@ -195,6 +203,8 @@ class SnapshotSchedule:
         self.not_compared: tuple[str, ...] = ()
         self.lost: tuple[str, ...] = ()
         self.needs_thread = ""  # why it does not fork, although the host can
+        self.backoff_s = 0.0  # if the last one has lacked memory or disk space
+        self._is_alone = False  # whether one has ever lacked memory
         self._host = host
         self._interval_s = interval_s
         self._work_s = 0.0
@@ -209,13 +219,18 @@ class SnapshotSchedule:
         wait_s = lateness * usual_s
         if entries >= BUSY_ENTRIES and self._host.can_fork and not self.needs_thread:
             wait_s += max(0.0, BUSY_INTERVAL_S - usual_s)
-        return self.job is None and time_us >= self._began_us + wait_s * 1e6
+        return self.job is None and time_us >= self._began_us + max(wait_s, self.backoff_s) * 1e6
+
+    def back_off(self, problem: str, before_s: float = 0.0) -> None:
+        """The host has no room for a snapshot now. `before_s` was the last backoff."""
+        self.problem = problem
+        self.backoff_s = min(2 * before_s or FIRST_BACKOFF_S, MAX_BACKOFF_S)
 
     def start(self, job: SnapshotJob, time_us: int) -> None:
         """Start a job, at this replicated time."""
         self.job, self._began_us = job, time_us
         if self._host.can_fork and not self.needs_thread:
-            if job.fork():
+            if job.fork(is_alone=self._is_alone):
                 return
             self._use_thread("the member could not fork")
         if self._host.snapshot_deaths >= MAX_DEATHS:
@@ -231,7 +246,7 @@ class SnapshotSchedule:
 
     def note_upgrade(self) -> None:
         """Forget what was wrong with the old version."""
-        self.problem, self.lost, self.needs_thread = "", (), ""
+        self.problem, self.lost, self.needs_thread, self.backoff_s = "", (), "", 0.0
         self._host.snapshot_deaths = 0
 
     def take_finished(self) -> SnapshotJob | None:
@@ -240,6 +255,11 @@ class SnapshotSchedule:
         if job is None or not job.is_done():
             return None
         self.job, found = None, job.findings
+        before_s, self.backoff_s = self.backoff_s, 0.0
+        if job.lacks_memory:
+            log.warning("event=snapshot-lacks-memory peak_bytes=%d", job.peak_bytes)
+            self.back_off(found.problem, before_s)
+            self._is_alone = True
         if found.needs_thread:
             self._use_thread(found.needs_thread)
             return job
