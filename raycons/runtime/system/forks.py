@@ -26,6 +26,7 @@ import traceback
 import warnings
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future
 from pathlib import Path
 from types import FrameType
 from typing import NoReturn
@@ -68,7 +69,7 @@ def allow_waiting() -> Iterator[None]:
 
     def answer(_: int, frame: FrameType | None) -> None:
         modules = {each.f_globals.get("__name__") for each, _ in traceback.walk_stack(frame)}
-        if "concurrent.futures._base" not in modules:  # the threads of a pool are missing
+        if Future.__module__ not in modules:  # the threads of a pool are missing
             _pulse[0] = (_pulse[0] + 1) % 256
 
     signal.signal(signal.SIGURG, answer)

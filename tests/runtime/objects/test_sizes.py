@@ -159,10 +159,10 @@ def test_a_snapshot_needs_room_and_only_one_that_frees_space_gets_the_spare_room
     group, host = Group(Store, members=1), Host()
     group.restart(0, host)
     machine = group.machines[0]
-    assert is_stored(900 * KIB)
-    host.room_bytes, host.freeing_room_bytes = 0, 300 * KIB
-    assert [*map(is_stored, (900 * KIB, 400 * KIB, 200 * KIB, 200 * KIB))] == [0, 0, 1, 0]
-    host.room_bytes = MIB
+    assert is_stored(4500 * KIB)
+    host.room_bytes, host.freeing_room_bytes = 0, 1500 * KIB
+    assert [*map(is_stored, (4500 * KIB, 2000 * KIB, 1100 * KIB, 1100 * KIB))] == [0, 0, 1, 0]
+    host.room_bytes = 2 * MIB
     group.idle(16)  # without a call
     assert (machine.snapshots.count, machine.status()["snapshot_problem"]) == (3, "")
 

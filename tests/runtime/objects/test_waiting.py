@@ -173,7 +173,7 @@ def test_a_condition_cannot_read_the_time() -> None:
 def test_an_edited_condition_is_noticed() -> None:
     def define(least: int) -> Any:
         source = f"class A:\n @raycons.when(lambda self: self.n > {least})\n def go(self): ..."
-        exec(source, names := {"__name__": "__main__", "raycons": raycons})
+        exec(source, names := {"__name__": "program", "raycons": raycons})
         return names["A"]
 
     group = Group(define(1))

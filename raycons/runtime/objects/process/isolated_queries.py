@@ -159,7 +159,8 @@ class IsolatedQueries:
 
     def _take_tasks(self, now: float, is_restored: bool) -> list[_Task]:
         """Those for the next child. The last child is kept for methods that none is stuck in."""
-        tasks, waiting, self._waiting = [], self._waiting, []
+        tasks: list[_Task] = []
+        waiting, self._waiting = self._waiting, []
         free = MAX_CHILDREN - len(self._runs)
         running = {run.tasks[0].method for run in self._runs}
         for task in (each for each in waiting if each.is_open):

@@ -9,6 +9,7 @@ from raycons.runtime.objects.saving.comparison import Comparison, describe
 from raycons.runtime.objects.saving.snapshots import SnapshotJob, SnapshotSchedule
 from raycons.runtime.state_machines.journal import Journal
 from raycons.runtime.state_machines.kv.objects import Digests
+from raycons.util.formatting import format_bytes
 
 
 class Checkpoints:
@@ -110,12 +111,12 @@ class Checkpoints:
         return True
 
     def _has_room(self) -> bool:
-        """A snapshot may use the spare room only if it halves what the journal has stored."""
+        """A snapshot may use the spare room only if it is small, or halves what is stored."""
         host, size_bytes = self._host, self.schedule.size_bytes
-        is_freeing = 2 * size_bytes <= self._journal.size_bytes
+        is_freeing = size_bytes <= max(MIB, self._journal.size_bytes // 2)
         if size_bytes <= (host.freeing_room_bytes if is_freeing else host.room_bytes):
             return True
-        self.schedule.back_off(f"the disk has no room for its {size_bytes / MIB:.1f} MiB")
+        self.schedule.back_off(f"the disk has no room for its {format_bytes(size_bytes)}")
         return False
 
     def store(self) -> bool:

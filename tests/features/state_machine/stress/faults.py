@@ -183,13 +183,18 @@ class Faults:
         self.scheduler.grow(0, 0)
         assert {each.pid for each in self._copies()} == pids
 
+    def _refuses_data(self) -> bool:
+        with contextlib.suppress(raycons.NoRoom):
+            return not self.cluster.kv().put("key", b"1", timeout=PATIENCE_S)
+        return True
+
     def full_disk(self) -> None:
         pids = {each.pid for each in self._copies()}
         with open(other := self._disk / "other", "wb") as file:
             os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(self._disk).free - 220 * MIB)
-        self._note("nearly full")
+        eventually(self._refuses_data)
         self.scheduler.grow(30 * MIB, 0)
-        self._note("the disk has no room")
+        self._note("the disk has no room for its 3")
         self._progress()
         self.scheduler.grow(0, 0)
         assert {each.pid for each in self._copies()} == pids

@@ -24,7 +24,12 @@ SEED = int(os.environ.get("FIRST_SEED", "1"))
 def stress(sandbox: Sandbox, folder: Path, setup: str, faults: list[str]) -> None:
     with mounted(folder / "disk", size_mib=2048) as disk:
         arguments = setup, folder, disk, SEED, *faults
-        command = [sys.executable, "-m", "tests.features.state_machine.stress.run", *map(str, arguments)]
+        command = [
+            sys.executable,
+            "-m",
+            "tests.features.state_machine.stress.run",
+            *map(str, arguments),
+        ]
         paths = [str(Path(__file__).parents[4]), sandbox.environment.get("PYTHONPATH", "")]
         environment = sandbox.environment | {"PYTHONPATH": os.pathsep.join(paths)}
         subprocess.run(command, env=environment, check=True, timeout=400 + 150 * len(faults))
