@@ -3,10 +3,11 @@
 The files are in reading order. Those up to `pages` do no I/O.
 
     documents   the data of each view, which is also its JSON
-    values      displays stored bytes, without loading classes or revealing passwords
+    values      displays stored bytes, without loading classes
     attention   finds the problems that need attention
     history     keeps time series and elections in memory
     parameters  the parameters of a URL
+    outgoing    masks the secrets in all that is sent
     access      which requests are allowed: token, host and origin
     formatting  numbers, durations and links, for the templates
     charts      plots the time series of `history`

@@ -12,12 +12,12 @@ from raycons.dashboard.failures import FailedRows, FailedUnits
 from raycons.dashboard.history import RATE_STEPS, History
 from raycons.dashboard.listings import ROWS, SLOW_S, TIMEOUT_S, converted
 from raycons.dashboard.parameters import Missing, Query
-from raycons.dashboard.values import without_passwords
 from raycons.errors import Unavailable
 from raycons.features.jobs.map_batches.handle import AsyncFileJob
 from raycons.features.jobs.maps.handle import retry_until_timeout
 from raycons.features.jobs.maps.units import UnitReader
 from raycons.util.formatting import brief
+from raycons.util.masking import masked
 
 MAX_RUNNING = 20  # units that are shown
 MAX_LATEST = 10  # results
@@ -99,7 +99,7 @@ class BatchViews:
 
     @property
     def _failures_error(self) -> str:
-        return without_passwords(str(self._failures.reading.error or ""))
+        return str(self._failures.reading.error or "")
 
     async def _number_of(self, key: str) -> int:
         if not self.reader.has_keys:
@@ -111,7 +111,7 @@ class BatchViews:
                 lambda: self.reader.number_of(*units.keys_of(key)), SLOW_S
             )
         if (number := self._numbers[asked]) is None:
-            raise Missing(f"No input has the key {brief(key)}.")
+            raise Missing(f"No input has the key {brief(masked(key))}.")
         return number
 
     async def _latest_results(self) -> list[doc.UnitDetails]:

@@ -1,6 +1,6 @@
 """What each view shows. `VIEW.json` is a `Page`, and the HTML is a pure function of the same.
 
-Names are exact, and may be any text. Values, inputs and errors are for reading: see `values`.
+Names may be any text; see `outgoing`. Values, inputs and errors are for reading: see `values`.
 """
 
 from typing import Literal

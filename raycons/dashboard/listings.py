@@ -13,14 +13,7 @@ from raycons.aio import AsyncKv
 from raycons.dashboard import documents as doc
 from raycons.dashboard.connection import Connection
 from raycons.dashboard.parameters import Missing, Query
-from raycons.dashboard.values import (
-    HIDDEN,
-    as_text,
-    is_secret,
-    plain_text,
-    shard_of,
-    without_passwords,
-)
+from raycons.dashboard.values import as_text, plain_text, shard_of
 from raycons.errors import Unsupported
 from raycons.features.durable_actors.listing import actor_page
 from raycons.features.jobs.input_files.tables.shards import describe_shard
@@ -31,6 +24,7 @@ from raycons.runtime.client.names import INTERNAL, decode_name, text_bytes
 from raycons.runtime.cluster.deadline import with_deadline
 from raycons.util.error_groups import ErrorGroup
 from raycons.util.formatting import shortened
+from raycons.util.masking import HIDDEN, is_secret, masked
 
 Read = Callable[[Connection, Query], Awaitable[Any]]
 
@@ -65,7 +59,7 @@ def shard_text(pickled: bytes) -> str:
 
 def traceback_text(traceback: str) -> str:
     """A traceback of bounded length."""
-    return without_passwords(shortened(traceback, ALONE))
+    return shortened(masked(traceback), ALONE)
 
 
 def failure_group(group: ErrorGroup, units: list[doc.FailedInput]) -> doc.FailureGroup:
@@ -81,7 +75,7 @@ def failure_group(group: ErrorGroup, units: list[doc.FailedInput]) -> doc.Failur
 
 def retry_errors(groups: Iterable[ErrorGroup]) -> list[doc.RetryError]:
     """The errors of attempts that will be tried again."""
-    return [doc.RetryError(error=without_passwords(it.error), count=it.count) for it in groups]
+    return [doc.RetryError(error=it.error, count=it.count) for it in groups]
 
 
 def queue_rows(queues: Iterable[QueueStats]) -> list[doc.QueueRow]:
@@ -145,7 +139,7 @@ def _item(queue: str, found: Any, state: str, max_length: int) -> doc.Item:
         attempts=found.deliveries,
         priority=getattr(found, "priority", 0),  # the listing of failed items lacks these
         key=getattr(found, "key", None),
-        error=shortened(without_passwords(found.error), max_length),
+        error=shortened(masked(found.error), max_length),
     )
 
 
@@ -201,7 +195,7 @@ async def transactions(connection: Connection, query: Query) -> doc.Transactions
             id=each.id,
             age_s=max(0.0, now - each.began_at),
             decision=each.decision,
-            waits_for=[without_passwords(address) for address in each.waits_for],
+            waits_for=[*each.waits_for],
         )
         for each in await decided(connection.cluster.kv(), ROWS, TIMEOUT_S)
     ]

@@ -12,7 +12,6 @@ from typing import Any
 from raycons.aio import AsyncJob
 from raycons.dashboard.documents import BatchRow
 from raycons.dashboard.listings import retry_errors
-from raycons.dashboard.values import without_passwords
 from raycons.errors import JobDeleted
 
 # In one round:
@@ -79,9 +78,9 @@ class BatchSampler:
             failed=progress.failed,
             per_second=progress.per_second,
             left_s=progress.left_s,
-            blocked_reason=without_passwords(progress.trouble),
+            blocked_reason=progress.trouble,
             straggler=progress.straggler,
-            output=without_passwords(progress.output),
+            output=progress.output,
             estimated=progress.estimated,
             retries=progress.retries,
             retry_errors=retry_errors(progress.retry_errors),

@@ -17,9 +17,11 @@ from raycons.dashboard import pages
 from raycons.dashboard.access import Access
 from raycons.dashboard.actions import ACTIONS
 from raycons.dashboard.connection import Connection
+from raycons.dashboard.outgoing import Outgoing
 from raycons.dashboard.parameters import Missing, Query
 from raycons.dashboard.views import Views
 from raycons.errors import BadArgument, RayconsError, Unavailable
+from raycons.util.masking import masked
 
 log = logging.getLogger(__name__)
 
@@ -43,6 +45,7 @@ class Dashboard:
         self.views = Views(connection)
         self._connection = connection
         self._access = access
+        self._outgoing = Outgoing()
 
     async def answer(self, request: web.BaseRequest) -> web.Response:
         """The answer to any request."""
@@ -54,7 +57,7 @@ class Dashboard:
             return web.Response(status=308, headers={**HEADERS, "Location": f"{leaf}/"})
         if not self._access.is_token(folder):
             return _message(403, "the token is missing or wrong; open the URL that was printed")
-        query = Query.parse(parameters)
+        query = self._outgoing.resolve(Query.parse(parameters))
         if leaf in ACTIONS:
             return await self._act(request, leaf, query)
         if request.method not in ("GET", "HEAD"):
@@ -69,6 +72,7 @@ class Dashboard:
             return _message(404, f"there is no view {view!r}")
         page, error = await self.views.page(view, query)
         page = msgspec.structs.replace(page, read_only=self._access.read_only)
+        page, query = self._outgoing.document(page), self._outgoing.query(query)
         status = 200 if page.data is not None else _status_of(error)
         if leaf != view:
             return _response(status, pages.as_json(page), "application/json")
@@ -79,7 +83,9 @@ class Dashboard:
             return _message(405, "changes require POST")
         if reason := self._access.refuses_change(request.headers):
             return _message(403, reason)
-        log.info("event=dashboard-action action=%s parameters=%r", action, query)
+        log.info(
+            "event=dashboard-action action=%s parameters=%r", action, self._outgoing.query(query)
+        )
         try:
             await self.views.connect()
             return _message(200, await ACTIONS[action](self._connection.cluster, query))
@@ -124,7 +130,7 @@ def _status_of(error: Exception | None) -> int:
 
 
 def _message(status: int, text: str) -> web.Response:
-    return _response(status, pages.as_json({"message": text}), "application/json")
+    return _response(status, pages.as_json({"message": masked(text)}), "application/json")
 
 
 def _response(status: int, text: str, kind: str) -> web.Response:

@@ -22,7 +22,6 @@ from raycons.dashboard.history import RATE_STEPS, History
 from raycons.dashboard.listings import ROWS, SLOW_S, TIMEOUT_S, converted, queue_rows
 from raycons.dashboard.parameters import Missing, Query
 from raycons.dashboard.sampling import BatchSampler
-from raycons.dashboard.values import without_passwords
 from raycons.features.jobs.maps.units import UnitReader
 from raycons.features.queues.stats import QueuePage
 from raycons.runtime.cluster.status import ClusterStatus
@@ -173,7 +172,7 @@ class Views:
         members = converted(status.replicas, doc.Member)
         problems = [*attention.of_members(members, status.notes), *attention.of_batches(batches)]
         if archive := status.archive:
-            cause = without_passwords(archive.trouble)
+            cause = archive.trouble
             problems += attention.of_archive(archive.state, archive.lag_s, archive.max_lag_s, cause)
         if totals is not None:
             problems += attention.of_failed_queues(queue_rows(totals.failed.queues))

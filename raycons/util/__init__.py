@@ -5,6 +5,7 @@ buggify        marks the choices that the simulator may vary
 error_groups   groups errors that differ only in their values
 formatting     formats sizes, durations and untrusted text for people
 latency        estimates how long requests take
+masking        replaces the secrets in a text with asterisks
 nesting        limits the nesting of commands, values and JSON, whatever the stack's size
 numeric        converts numbers of any type to `int` and `float`
 rtt            estimates a round-trip time, and derives timeouts from it

@@ -11,6 +11,7 @@ import pytest
 from raycons.dashboard import attention, pages
 from raycons.dashboard import documents as doc
 from raycons.dashboard.actions import ACTIONS
+from raycons.dashboard.outgoing import Outgoing
 from raycons.dashboard.parameters import Query
 from tests.dashboard.samples import MARKUP, empty, full, page
 from tests.docs.pages import read
@@ -63,6 +64,25 @@ def test_links_are_relative_and_nothing_is_inline(view: str) -> None:
         assert tag != "style" and not any(re.match("style|on", name) for name in attributes)
         for link in filter(None, map(attributes.get, ("href", "src", "action"))):
             assert re.match(r"\./$|#|[a-z.-]+(\?|$)", link)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("view", VIEWS)
+def test_no_text_or_link_has_a_password_and_each_button_keeps_its_subject(view: str) -> None:
+    outgoing, text = Outgoing(), " smtp://ada@example.org:hunter2@mail"
+    exact = page(full(text)[view], error=text)
+    sent, query = outgoing.document(exact), outgoing.query(Query(name=text, prefix=text))
+    assert "hunter2" not in pages.as_json(sent) + pages.as_html(view, sent, query)
+    before, after = (
+        [Query.parse(each.partition("?")[2]) for each in Parsed(view, shown).actions()]
+        for shown in (exact, sent)
+    )
+    assert [*map(outgoing.resolve, after)] == before
+
+
+def test_names_that_differ_only_in_their_passwords_stay_apart() -> None:
+    outgoing, names = Outgoing(), Query(a="redis://:one@cache", b="redis://:two@cache")
+    assert outgoing.resolve(outgoing.query(names)) == names
 
 
 def test_a_button_names_its_subject_exactly() -> None:

@@ -1,15 +1,23 @@
 """Stored values become text without running their code, and without their passwords."""
 
+import collections
+import datetime
+import decimal
+import enum
 import os
 import pickle
+import re
 import tracemalloc
+import uuid
+import zoneinfo
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
-from typing import Any
+from typing import Any, NamedTuple
 
 import cloudpickle
 import msgspec
 import numpy as np
+import pydantic
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -23,6 +31,16 @@ from raycons.runtime.serialization.pickles import dumps_with_references
 class Login:
     user: str
     password: str
+
+
+class Account(NamedTuple):
+    user: str
+    password: str
+
+
+class Settings(pydantic.BaseModel):
+    host: str
+    dsn: pydantic.SecretStr
 
 
 class MakesDirectory:
@@ -63,6 +81,53 @@ def test_an_object_shows_its_fields_although_its_class_came_by_value(dumps: Any)
     assert as_text(dumps(Job("a")), 200).endswith("Job(url='a')")
 
 
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [
+        (raycons.File("/scans/1.pdf", 7, "1"), "File('/scans/1.pdf')"),
+        (datetime.date(2026, 3, 1), "2026-03-01"),
+        (datetime.datetime(2026, 3, 1, 9, tzinfo=datetime.UTC), "2026-03-01 09:00:00 UTC"),
+        (datetime.time(9, tzinfo=zoneinfo.ZoneInfo("Europe/Oslo")), "09:00:00 Europe/Oslo"),
+        (datetime.timedelta(days=2, seconds=5), "2 days, 0:00:05"),
+        (decimal.Decimal("1.50"), "Decimal('1.50')"),
+        (uuid.UUID(int=1), "00000000-0000-0000-0000-000000000001"),
+        (collections.OrderedDict({1: "a"}), "OrderedDict(1: 'a')"),
+        (Settings(host="db", dsn="hunter2"), "Settings(host='db', dsn=<SecretStr>)"),
+        (Account("ada", "hunter2"), "Account(***, ***)"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_common_values_are_readable(value: Any, text: str) -> None:
+    assert as_text(dumps_with_references(value), 100) == text
+
+
+@pytest.mark.slow
+def test_a_timestamp_of_pandas_is_readable() -> None:
+    import pandas as pd
+
+    assert as_text(pickle.dumps(pd.Timestamp("2026-03-01 09:00")), 100) == "2026-03-01 09:00:00"
+
+
+@pytest.mark.parametrize("dumps", [dumps_with_references, cloudpickle.dumps])
+def test_the_definition_of_a_class_names_its_fields(dumps: Any) -> None:
+    class Color(enum.Enum):
+        RED = "red"
+
+    class Pair(NamedTuple):
+        user: str
+        password: str
+
+    @dataclass(frozen=True, slots=True)
+    class Page:
+        color: Color
+        login: Pair
+
+    text = as_text(dumps(Page(Color.RED, Pair("ada", "hunter2"))), 500)
+    assert re.sub(r"\w+\.<locals>\.", "", text) == (
+        "Page(color=Color('red'), login=Pair(user='ada', password=***))"
+    )
+
+
 def test_no_code_of_a_pickle_runs(tmp_path: Path) -> None:
     data = pickle.dumps(MakesDirectory(tmp_path / "made"))
     assert as_text(data, 200).startswith("mkdir(")
@@ -85,9 +150,10 @@ def test_no_code_of_a_pickle_runs(tmp_path: Path) -> None:
         "postgresql://ada:p@hunter2@db or postgresql://ada:a/hunter2@db",
         "RuntimeError: runtime_env={'env_vars': {'A': 'hunter2'}}",
         [pickle.dumps("hunter2")],
+        "[db]\nuser  = ada\npass  = hunter2\n",
         raycons.Unreadable(b"hunter2", "an object of raycons, as its handles are"),
     ],
-    ids=range(12),
+    ids=range(13),
 )
 def test_passwords_and_environments_are_hidden(value: Any) -> None:
     text = as_text(cloudpickle.dumps(value), 100)

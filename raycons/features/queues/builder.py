@@ -23,6 +23,7 @@ from raycons.runtime.state_machines.kv.queues.messages import (
     EnqueueOptions,
 )
 from raycons.util.formatting import brief, shortened
+from raycons.util.masking import masked
 from raycons.util.numeric import real_number, whole_number
 
 KEEP_S = 3600.0  # how long the result of an item is kept, unless the queue's handle says otherwise
@@ -220,4 +221,4 @@ def error_text(error: BaseException | str | None) -> str:
         lines = ("".join(traceback.format_exception_only(each)).strip() for each in causes(error))
         error = "; ".join(dict.fromkeys(lines))
     text = "" if error is None else str(error).encode("utf-8", "backslashreplace").decode()
-    return shortened(text, MAX_ERROR_LENGTH)
+    return shortened(masked(text), MAX_ERROR_LENGTH)

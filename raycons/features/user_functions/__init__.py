@@ -7,7 +7,6 @@ An unsupported kind of function is rejected before any work is assigned to it.
     lists       calls with `batch_size`, and splits a list after an error
     failures    classifies an error, also inside an exception group
     symptoms    decides whether an error points to the input, the worker or an outage
-    masking     removes the values of `env=` from errors
     loops       an event loop that the calls share
     deadlines   `at_most`: the clock of a call, and the cancellation of a coroutine
     stacks      finds where an overdue call hangs

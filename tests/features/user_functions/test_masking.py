@@ -2,6 +2,7 @@
 
 import html
 import json
+import pickle
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -12,7 +13,9 @@ import requests
 
 from raycons import JobPaused
 from raycons.features.jobs.maps.storage.outcomes import decode_failure, encode_failure
-from raycons.features.user_functions.masking import masked, register_secrets
+from raycons.features.jobs.maps.tables.rows import StoredRow
+from raycons.features.queues.builder import error_text
+from raycons.util.masking import masked, register_secrets
 from tests.features.jobs.map_batches.in_memory import memory_cluster
 from tests.features.jobs.map_batches.jobs import Job
 
@@ -48,6 +51,16 @@ def test_a_stored_exception_keeps_its_class_and_loses_the_secrets_of_its_request
     stored = encode_failure(requests.HTTPError(f"400 for {request.url}", request=request))
     assert b"Zq81x" not in stored and str(request.headers["Authorization"]).encode() not in stored
     assert type(decode_failure(stored)) is requests.HTTPError
+
+
+def test_a_secret_variable_is_in_no_stored_or_exported_error(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    error = OSError("400 Bad Request for made-up-4f9c1e77d2")
+    earlier = StoredRow(0, 0, pickle.dumps(0), encode_failure(error), True, "")
+    monkeypatch.setenv("MAPS_API_KEY", "made-up-4f9c1e77d2")
+    assert b"4f9c" not in encode_failure(error)
+    assert earlier.decode(()).error == error_text(error) == "OSError: 400 Bad Request for ***"
 
 
 class Leak:

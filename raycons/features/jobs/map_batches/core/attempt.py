@@ -60,8 +60,8 @@ from raycons.features.jobs.map_batches.core.slots import MAX_DELAYED, OpenShard,
 from raycons.features.jobs.maps.core.blame import MIN_DEATHS
 from raycons.features.jobs.maps.core.retries import RetryCounts, common_errors
 from raycons.features.jobs.maps.core.streaks import Undecided
-from raycons.features.user_functions.masking import masked
 from raycons.util.backoff import doubled
+from raycons.util.masking import masked
 
 WRITE_RETRY_S, MAX_WRITE_RETRY_S = 1.0, 15.0  # doubles
 PROBE_ROWS = 100_000  # that are read at most, to find a probe far from the failed rows

@@ -41,8 +41,8 @@ from raycons.features.jobs.maps.storage.outcomes import type_and_message
 from raycons.features.user_functions.deadlines import Deadline, current_deadline, within
 from raycons.features.user_functions.failures import decisive
 from raycons.features.user_functions.loops import SharedEventLoop
-from raycons.features.user_functions.masking import masked
 from raycons.features.user_functions.symptoms import Symptom, symptom_of
+from raycons.util.masking import masked
 
 LOOK_S = 0.1  # between two looks at the clocks of the calls
 ERROR_CHARS, TRACEBACK_CHARS = 500, 4000

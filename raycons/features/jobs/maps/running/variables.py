@@ -14,9 +14,9 @@ from hashlib import blake2b
 from typing import Any
 
 from raycons.errors import BadArgument
-from raycons.features.user_functions.masking import register_secrets
 from raycons.runtime.forks import without_ray
 from raycons.runtime.ray_internals.gcs import kv_get, kv_put_if_absent
+from raycons.util.masking import register_secrets
 
 ID_VARIABLE = "RAYCONS_ENV"  # of workers; Ray starts new processes for another id
 

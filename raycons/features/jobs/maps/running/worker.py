@@ -38,13 +38,13 @@ from raycons.features.jobs.maps.storage.outcomes import encode_failure
 from raycons.features.jobs.maps.storage.records import BatchRecords, inlined_value
 from raycons.features.user_functions.kinds import instance_of, is_callable_class
 from raycons.features.user_functions.loops import SharedEventLoop
-from raycons.features.user_functions.masking import masked
 from raycons.features.user_functions.script import Script
 from raycons.features.user_functions.stacks import timeout_error
 from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.serialization.pickles import loads
 from raycons.util import thread_locks
+from raycons.util.masking import masked
 
 REASON_CHARS = 500  # of an error that becomes a part of the batch's spec
 ACTOR_S = 1.0  # a call of a dead actor fails sooner, if another call of this process has failed

@@ -7,8 +7,8 @@ from typing import Any, NoReturn
 
 from raycons.errors import UnitFailed
 from raycons.features.user_functions.failures import causes
-from raycons.features.user_functions.masking import masked, masked_pickle
 from raycons.runtime.serialization.pickles import dumps, loads
+from raycons.util.masking import masked, masked_pickle
 
 _TRANSIENT = b"T"  # follows the pickle of a failure, where earlier releases ignore it
 

@@ -20,6 +20,7 @@ from raycons.features.jobs.maps.storage.outcomes import decode_result, type_and_
 from raycons.features.jobs.maps.storage.records import BatchRecords, inlined_value
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.runtime.serialization.unreadable import decode_or_unreadable
+from raycons.util.masking import masked
 
 CHUNK_BYTES = 1 << 20  # of pickles, after which the reader returns its rows
 UNREADABLE = "this program cannot unpickle the result: "
@@ -51,7 +52,7 @@ class StoredRow(NamedTuple):
         if parameters and type(given) is tuple and len(given) == len(parameters):
             given = dict(zip(parameters, given, strict=True))
         if self.failed:
-            error = pickle.loads(self.outcome)[1]  # see `encode_failure`
+            error = masked(pickle.loads(self.outcome)[1])  # see `encode_failure`
         else:
             try:
                 result = decode_result(self.outcome)
