@@ -90,6 +90,12 @@ class Browser:
         """Click in the middle of an element."""
         self._call(f"/element/{self._find(selector)}/click", {})
 
+    def click_at(self, x: float, y: float, count: int = 1) -> None:
+        """Click on whatever is there; with `count=2`, as the second click of a double click."""
+        for kind in ("mousePressed", "mouseReleased"):
+            event = {"type": kind, "x": x, "y": y, "button": "left", "clickCount": count}
+            self._command("Input.dispatchMouseEvent", event)
+
     def press(self, selector: str, keys: str) -> None:
         """Type into an element."""
         self._call(f"/element/{self._find(selector)}/value", {"text": keys})

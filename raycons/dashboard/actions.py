@@ -10,7 +10,7 @@ from raycons import aio
 from raycons.aio import AsyncCluster, AsyncJob
 from raycons.dashboard.formatting import counted
 from raycons.dashboard.parameters import Missing, Query
-from raycons.errors import BadArgument, ClusterError
+from raycons.errors import BadArgument, ClusterError, JobCancelled
 from raycons.features.jobs.map_batches.handle import AsyncFileJob
 from raycons.runtime.system.python import PYTHON, with_path
 
@@ -18,20 +18,25 @@ Action = Callable[[AsyncCluster, Query], Awaitable[str]]
 
 
 async def batch_retry(cluster: AsyncCluster, query: Query) -> str:
-    """Run one failed unit again, or a group, or all; and go on after a cancellation."""
+    """Run one failed unit again, or a group; or all, which also resumes a cancelled batch."""
     units = [query.number("number")] if "number" in query else None
     group = query.get("group")
     # The handle that retries also waits for the batch, which with `detached=False` would keep it
     # running after its own program has ended.
     async with await aio.connect(cluster.name) as own:
         batch = await _batch(own, query)
-        count = await batch.retry(units=units, group=group)
+        before = await batch.progress()
+        try:
+            count = await batch.retry(units=units, group=group)
+        except JobCancelled:
+            raise BadArgument("The job is cancelled. Resume all of it on its page.") from None
     noun = "row" if isinstance(batch, AsyncFileJob) else "unit"
-    if count:
-        return f"Retrying {counted(count, noun)}."
-    return (
-        "The job has resumed." if units is None and group is None else f"No such {noun} has failed."
-    )
+    retrying = f"Retrying {counted(count, noun)}." if count else ""
+    if units is None and group is None and (before.cancelled or before.trouble):
+        return f"The job has resumed. {retrying}".strip()
+    if not count:
+        raise Missing(f"No such {noun} has failed.")
+    return retrying
 
 
 async def batch_cancel(cluster: AsyncCluster, query: Query) -> str:
@@ -50,6 +55,8 @@ async def batch_delete(cluster: AsyncCluster, query: Query) -> str:
 async def queue_retry(cluster: AsyncCluster, query: Query) -> str:
     """Free one failed item, or a group, or all."""
     count = await cluster.queue(query.text("name")).retry(_items(query), group=query.get("group"))
+    if not count:
+        raise Missing("No such item has failed.")
     return f"Retrying {counted(count, 'item')}."
 
 
@@ -57,18 +64,32 @@ async def queue_discard(cluster: AsyncCluster, query: Query) -> str:
     """Delete one item, or a group of failed ones, or all that have failed."""
     _check_confirmed(query)
     count = await cluster.queue(query.text("name")).discard(_items(query), group=query.get("group"))
+    if not count:
+        raise Missing("There is no such item, or a worker has taken it.")
     return f"Discarded {counted(count, 'item')}."
 
 
 async def queue_pause(cluster: AsyncCluster, query: Query) -> str:
     """Hand out no items."""
-    await cluster.queue(query.text("name")).pause()
+    queue = cluster.queue(query.text("name"))
+    stats = await queue.stats()
+    if not (
+        stats.free
+        or stats.taken
+        or stats.delayed
+        or stats.failed
+        or stats.paused
+        or await queue.holders(1)
+    ):
+        raise Missing(f"No queue {queue.name!r} has items or workers.")
+    await queue.pause()
     return "The queue is paused."
 
 
 async def queue_resume(cluster: AsyncCluster, query: Query) -> str:
     """Hand out items again."""
-    await cluster.queue(query.text("name")).resume()
+    if not await cluster.queue(name := query.text("name")).resume():
+        raise Missing(f"No queue {name!r} is paused.")
     return "The queue has resumed."
 
 

@@ -40,10 +40,13 @@ class BatchViews:
 
     def update(self, batch: AsyncJob[Any], progress: doc.BatchRow) -> None:
         """The batch has this handle and this progress now."""
+        before = self.reader.retries_id
         self.reader, self._failures.batch, self._progress = UnitReader(batch), batch, progress
+        if self.reader.retries_id != before:  # as many units may have failed with other errors
+            self.expire()
 
     def expire(self) -> None:
-        """Read the failures again, because a button may have changed them."""
+        """Read the failures again, because a retry may have changed them."""
         self._failures.reading.expire()
 
     def close(self) -> None:

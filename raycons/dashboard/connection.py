@@ -5,10 +5,13 @@ After a stop, also of all of Ray, each look tries to connect again.
 
 import time
 
+from msgspec.structs import replace
+
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.config import WITH_A_LOG
 from raycons.dashboard.documents import Health, State
+from raycons.dashboard.replicated_class import class_trouble
 from raycons.errors import ClusterNotFound, RayconsError, Unavailable
 from raycons.runtime.cluster.status import ClusterStatus
 from raycons.runtime.cluster.troubles import CUT_OFF
@@ -63,21 +66,24 @@ class Connection:
 
     def _lost(self, error: RayconsError) -> None:
         if isinstance(error, ClusterNotFound):
-            resume = f"Resume it with raycons.start({self.name!r}) or `raycons up`."
-            self.health = Health(name=self.name, state="stopped", reason=resume)
+            resume = f"raycons.start({self.name!r}) or `raycons up --name {self.name}`"
+            self.health = replace(self.health, state="stopped", reason=f"Resume it with {resume}.")
         else:
-            self.health = Health(name=self.name, state="unreachable", reason=str(error))
+            self.health = replace(self.health, state="unreachable", reason=str(error))
 
     def _health_of(self, status: ClusterStatus) -> Health:
         now = time.monotonic()
-        has_leader = bool(status.leader) or status.protocol not in WITH_A_LOG
+        has_log = status.protocol in WITH_A_LOG
+        has_leader = bool(status.leader) or not has_log
         self._leaderless_since = None if has_leader else self._leaderless_since or now
         state: State = "serving" if has_leader else "electing"
         if status.tolerates >= 0 and now - (self._leaderless_since or now) < ELECTION_S:
-            return Health(name=self.name, state=state)
+            reason = class_trouble(status)
+            return Health(name=self.name, state=state, reason=reason, has_log=has_log)
         usable = sum(each.state == "serving" and each.trouble != CUT_OFF for each in status.members)
         reason = (
-            f"There is no leader, and {usable} of its {len(status.members)} members can vote. "
+            f"{'There is no leader, and' if has_log else 'Only'} {usable} of its "
+            f"{len(status.members)} members can vote. "
             "Writes wait until enough members are back. This page shows the last known state."
         )
-        return Health(name=self.name, state="no quorum", reason=reason)
+        return Health(name=self.name, state="no quorum", reason=reason, has_log=has_log)

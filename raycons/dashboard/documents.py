@@ -21,7 +21,8 @@ class Health(Document, frozen=True, kw_only=True):
 
     name: str
     state: State
-    reason: str = ""
+    reason: str = ""  # while it serves: that its replicated class does not
+    has_log: bool = True  # CASPaxos has none, and so lacks most views
 
 
 class Page[D](Document, frozen=True, kw_only=True):
@@ -41,7 +42,7 @@ class Problem(Document, frozen=True, kw_only=True):
     """Something that needs attention."""
 
     level: Level
-    kind: Literal["cluster", "member", "archive", "batch", "queue"]
+    kind: Literal["class", "cluster", "member", "archive", "batch", "queue"]
     subject: str  # its name, if it has one
     text: str
     url: str  # relative
@@ -87,10 +88,19 @@ class BatchRow(Document, frozen=True, kw_only=True):
         return "row" if self.output else "unit"
 
 
+class ReplicatedClass(Document, frozen=True, kw_only=True):
+    """The class that the cluster replicates."""
+
+    name: str
+    version: int
+    stopped: bool  # it takes no calls
+
+
 class Overview(Document, frozen=True, kw_only=True):
     """What needs attention, and the work over time."""
 
     problems: list[Problem]
+    state_machine: ReplicatedClass | None = None
     members: int
     serving: int
     leader: int

@@ -6,6 +6,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any
+from urllib.parse import unquote
 
 import msgspec
 
@@ -20,6 +21,7 @@ from raycons.features.jobs.input_files.tables.shards import describe_shard
 from raycons.features.kv.entries import Entry
 from raycons.features.queues.stats import QueueStats
 from raycons.features.transactions.listing import decided
+from raycons.features.transactions.records import UNREACHED
 from raycons.runtime.client.names import INTERNAL, decode_name, text_bytes
 from raycons.runtime.cluster.deadline import with_deadline
 from raycons.util.error_groups import ErrorGroup
@@ -188,16 +190,22 @@ async def actors(connection: Connection, query: Query) -> doc.Actors:
 
 
 async def transactions(connection: Connection, query: Query) -> doc.Transactions:
-    """The oldest decided transactions that are open. Asking the databases would need passwords."""
-    now = time.time()
+    """The oldest decided transactions that are open.
+
+    Asking the databases would need passwords. But the resolver finishes a transaction in each one
+    that it reaches, and notes the others.
+    """
+    kv, now = connection.cluster.kv(), time.time()
+    notes = await kv.range(prefix=UNREACHED, keys_only=True, level="stale", timeout=TIMEOUT_S)
+    unreached = {unquote(each.key.removeprefix(UNREACHED)) for each in notes}
     rows = [
         doc.Transaction(
             id=each.id,
             age_s=max(0.0, now - each.began_at),
             decision=each.decision,
-            waits_for=[*each.waits_for],
+            waits_for=sorted(unreached.intersection(each.waits_for)) or ["the resolver"],
         )
-        for each in await decided(connection.cluster.kv(), ROWS, TIMEOUT_S)
+        for each in await decided(kv, ROWS, TIMEOUT_S)
     ]
     return doc.Transactions(transactions=sorted(rows, key=lambda each: -each.age_s))
 

@@ -21,15 +21,18 @@ from raycons.dashboard.connection import Connection
 from raycons.dashboard.history import RATE_STEPS, History
 from raycons.dashboard.listings import ROWS, SLOW_S, TIMEOUT_S, converted, queue_rows
 from raycons.dashboard.parameters import Missing, Query
+from raycons.dashboard.replicated_class import class_of, class_problems
 from raycons.dashboard.sampling import BatchSampler
 from raycons.features.jobs.maps.units import UnitReader
 from raycons.features.queues.stats import QueuePage
 from raycons.runtime.cluster.status import ClusterStatus
-from raycons.util.error_groups import ErrorGroup, most_varied
+from raycons.util.error_groups import ErrorGroup, group_id, most_varied
 
 PROMPT_S = 0.2  # a view that was read before waits no longer for a new reading
 FIRST_S = 3.0  # and this long for its first
 MAX_KEPT = 20  # batches, and queues, whose failures stay in memory
+FEW_FAILED = 500  # items, which are grouped again at each reading of their queue
+WITHOUT_A_LOG = ("overview", "consensus", "key")  # the views that CASPaxos has
 
 _ReadOfBatch = Callable[[BatchViews, Query], Awaitable[Any]]
 
@@ -87,9 +90,15 @@ class Views:
     async def page(self, view: str, query: Query) -> tuple[doc.Page[Any], Exception | None]:
         """A view, as fresh as it can be had promptly, and the error of its last reading."""
         await self.connect()
-        shared: list[Reading[Any]] = [self._status, self._totals, self._writes]
-        if view in ("overview", "batches"):  # the only reading that grows, with their number
-            shared.append(self._batches)
+        shared: list[Reading[Any]] = [self._status]
+        if self._connection.health.has_log:
+            shared += self._totals, self._writes
+            if view in ("overview", "batches"):  # the only reading that grows, with their number
+                shared.append(self._batches)
+        elif view not in WITHOUT_A_LOG:
+            await self._refresh(self._status)
+            lacking = Missing("A CASPaxos cluster has only single keys, so it lacks this view.")
+            return doc.Page(cluster=self._connection.health, data=None, error=str(lacking)), lacking
         if view in self._composed:
             reading, compose = self._composed[view]
             await asyncio.gather(*map(self._refresh, shared))
@@ -98,10 +107,10 @@ class Views:
             reading = self._cache.reading((view, *query.items()), partial(self._read[view], query))
             await asyncio.gather(self._refresh(reading), *(each.refresh(0) for each in shared))
             data = None if isinstance(reading.error, Missing) else reading.value
-        is_whole = view != "overview" or reading.error is not None
+        health = self._connection.health
+        is_whole = view != "overview" or reading.error is not None or not health.has_log
         error = reading.error if is_whole else self._totals.error or self._batches.error
         age_s = 0.0 if data is None else round(reading.age_s, 3)
-        health = self._connection.health
         return doc.Page(cluster=health, data=data, age_s=age_s, error=str(error or "")), error
 
     async def _refresh(self, reading: Reading[Any]) -> None:
@@ -170,7 +179,8 @@ class Views:
         status, totals = self._last_status(), self._totals.value
         batches = [*self._sampler.rows.values()]
         members = converted(status.replicas, doc.Member)
-        problems = [*attention.of_members(members, status.notes), *attention.of_batches(batches)]
+        problems, notes = class_problems(status)
+        problems += *attention.of_members(members, notes), *attention.of_batches(batches)
         if archive := status.archive:
             cause = archive.trouble
             problems += attention.of_archive(archive.state, archive.lag_s, archive.max_lag_s, cause)
@@ -181,6 +191,7 @@ class Views:
         serving = sum(each.state == "serving" and not each.isolated for each in members)
         return doc.Overview(
             problems=attention.errors_first(problems),
+            state_machine=class_of(status),
             members=len(members),
             serving=serving if self._connection.is_open else 0,
             leader=status.leader,
@@ -271,24 +282,30 @@ class Views:
         found = await listings.queue(self._connection, query)
         name = "queue", found.lengths.name
         self._history.add(name, time.monotonic(), found.lengths.free)
-        failures = await self._groups_of_items(found.lengths)
+        groups = await self._groups_of_items(found.lengths, found.failed_items)
+        failures = [listings.failure_group(each, []) for each in most_varied(groups, ROWS)]
         return msgspec.structs.replace(found, free=self._series(name), failures=failures)
 
-    async def _groups_of_items(self, queue: doc.QueueRow) -> list[doc.FailureGroup]:
+    async def _groups_of_items(
+        self, queue: doc.QueueRow, listed: list[doc.Item]
+    ) -> list[ErrorGroup]:
         async def read() -> list[ErrorGroup]:
             handle = self._connection.cluster.queue(queue.name, "bytes")
             return await handle.error_groups(timeout=SLOW_S)
 
         reading = self._failed_items.pop(queue.name, None) or CostlyReading(read)
-        if not queue.failed:
+        if queue.failed <= FEW_FAILED:
             reading.cancel()
-            return []
+            return await read() if queue.failed else []
         self._failed_items[queue.name] = reading
         if len(self._failed_items) > MAX_KEPT:
             self._failed_items.pop(next(iter(self._failed_items))).cancel()
-        counted = sum(each.count for each in reading.value or ())
-        await reading.follow(PROMPT_S / 2, has_changed=counted != queue.failed)
-        return [listings.failure_group(it, []) for it in most_varied(reading.value or [], ROWS)]
+        counts = {each.id: each.count for each in reading.value or ()}
+        has_changed = sum(counts.values()) != queue.failed or any(
+            group_id(each.error) not in counts for each in listed
+        )
+        await reading.follow(PROMPT_S / 2, has_changed=has_changed)
+        return reading.value or []
 
 
 def _counts(page: QueuePage) -> doc.Counts:

@@ -37,7 +37,7 @@ _PLACES = [  # in each, the secret follows the first group
         rf"(://[^\s/:\[]*:)(?!\d+[/?]){_IN_PASSWORD}+(?=@)",
         r"(://)[\w-]{20,}(?=@)",
         # A library has shortened the URL, and left the start or the end of its password.
-        rf"""(://[^\s/:\[]*:)(?!\d+\b)[^\s"'@]+(?= ?{_ELLIPSIS})""",
+        rf"""(://[^\s/:\[]*:)(?!\d+\b)[^\s"'@:]+(?= ?{_ELLIPSIS})""",
         rf"""({_ELLIPSIS} ?)(?:[^\s"'@/]{{1,200}}(?=@[\w.-]+[:/]\w)"""
         r"""|[^\s"'@/:]{0,200}:[^\s"'@/]{1,200}(?=@))""",
         r"(?i)([?&](?:key|sig|[a-z-]{0,10}signature)=)[\w%+/=-]{16,}",
@@ -49,7 +49,8 @@ _SPACE = r"(?:[ \t]|\\t)*"
 _ASSIGNED = re.compile(
     rf"""(?P<name>{_SECRET})(?P<sign>(?:\\?["'])?{_SPACE}(?:=(?!=)|:(?!:)){_SPACE})(?:"""
     r"""(?P<quoted>b?(?P<quote>\\?["'])(?:(?!(?P=quote))\\?.)*(?P=quote)?)"""
-    r"""|[\w.]*[(\[{][^)\]}\n]*[)\]}]?[^\s,;&)\]}"']*|(?:Bearer |Basic |Token )?[^\s,;&)"']+)"""
+    r"""|[\w.]*[(\[{][^)\]}\n]*[)\]}]?[^\s,;&)\]}"']*"""
+    r"""|(?:Bearer |Basic |Token )?(?:[^\s,;&)"']|,(?=\w))+)"""
     rf"""|(?P<environment>{_ENVIRONMENT}["']?\s?[=:(]\s?)\{{.*""",
     re.IGNORECASE,
 )
@@ -58,7 +59,7 @@ _CONFIGURED = re.compile(
     rf"(?im)^([ \t]*(?:[\w.-]{{0,60}}[_.-])?{_SECRET}(?:[ \t]+=|:)[ \t]+)[^\s\"'].*"
 )
 _SOURCE = re.compile(r'(?m)^(([ |]*)File ".*", line \d+.*\n(?:\2  .*\n)+)')  # in a traceback
-_NO_VALUE = re.compile(r"(?:\*\*\*|None|True|False|null|''|\"\")[\]}>.…]*")
+_NO_VALUE = re.compile(r"(?:\*\*\*|None|True|False|null|'\W{0,2}'|\"\W{0,2}\")[\]}>.…]*")
 _REASON = re.compile(r"[A-Za-z][a-z]{0,14}(?P<more> [a-z]+\b)?(?(more)|[.!]?(?![^\s,;)\"']))")
 
 _registered: set[str] = set()  # in this process

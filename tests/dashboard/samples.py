@@ -93,6 +93,7 @@ def full(text: str = "") -> dict[str, Any]:
             running=[embed], batches=3, items=counts, units_per_second=series(1800),
             items_per_second=series(12), writes_per_second=series(4200), failed_units=37,
             failures_per_second=series(90),
+            state_machine=doc.ReplicatedClass(name=f"Bank{text}", version=2, stopped=False),
         ),
         "batches": doc.Batches(batches=batches, next=f"z{text}"),
         "batch": doc.Batch(

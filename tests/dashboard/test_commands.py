@@ -18,6 +18,7 @@ def test_it_says_that_the_cluster_is_stopped_and_finds_it_in_the_next_ray(sandbo
         served.wait_for("stopped")
         page = served.ask("keys")[1]
         assert "The cluster is stopped" in page and "key?name=a" in page
+        assert "`raycons up --name prod`" in page
         sandbox.json(*up)
         served.wait_for("serving")
         sandbox.json("kv", "put", "b", "2")

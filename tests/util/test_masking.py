@@ -16,6 +16,7 @@ SECRET = [
     repr("password\t=\thunter2"),
     "login failed with password: hunter",
     "Invalid token: hunter2",
+    "host=db password=a,hunter2",
     r'{"body": "{\"password\": \"a hunter2\"}"}',
     r"{'password': 'a\' hunter2'}",
     "Login(credentials=('ada', 'hunter2'), password=Secret('hunter2'))",
@@ -25,6 +26,7 @@ SECRET = [
 ]
 HARMLESS = [
     "Invalid token: expired",
+    "Unexpected token: '}'",
     "Invalid token: expired yesterday",
     "InvalidPassword: password authentication failed",
     "Missing API key: set it in the settings",

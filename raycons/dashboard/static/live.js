@@ -4,6 +4,8 @@
 
 const EVERY_MS = 1000;
 const PATIENCE_MS = 10000;
+const SETTLE_MS = 700; // longer than a double click, and than a person's reaction
+let pointer = null;
 let latest = 0; // an answer that a later request has overtaken is dropped
 
 function isSelected(node) {
@@ -51,6 +53,21 @@ function removed(node) {
   return next;
 }
 
+function controlUnderPointer() {
+  return [...document.querySelectorAll("main button, main .confirm summary")].find((each) => {
+    const { left, right, top, bottom } = each.getBoundingClientRect();
+    return pointer && left <= pointer.x && pointer.x <= right && top <= pointer.y && pointer.y <= bottom;
+  });
+}
+
+// A button that an update puts under the pointer ignores the click that was meant for the last one.
+function updatePage(live) {
+  const before = controlUnderPointer();
+  update(document.getElementById("live"), live);
+  const now = controlUnderPointer();
+  if (now !== before) now?.animate({ pointerEvents: ["none", "none"], opacity: [0.4, 1] }, SETTLE_MS);
+}
+
 async function refresh() {
   const number = ++latest;
   let fresh = null;
@@ -64,7 +81,7 @@ async function refresh() {
   const live = fresh?.getElementById("live");
   document.getElementById("offline").hidden = Boolean(live);
   if (live) {
-    update(document.getElementById("live"), live);
+    updatePage(live);
     document.title = fresh.title;
   }
 }
@@ -86,6 +103,14 @@ function toast(text, isBad) {
   clearTimeout(toastTimer);
   toastTimer = setTimeout(() => (box.textContent = ""), isBad ? 15000 : 5000);
 }
+
+for (const type of ["pointermove", "pointerdown"]) {
+  document.addEventListener(type, (event) => (pointer = { x: event.clientX, y: event.clientY }));
+}
+
+document.addEventListener("click", (event) => {
+  if (event.detail > 1 && event.target.closest("button, .confirm summary")) event.preventDefault();
+});
 
 document.addEventListener("submit", async (event) => {
   const form = event.target;

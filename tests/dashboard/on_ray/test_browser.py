@@ -140,6 +140,32 @@ def test_names_full_of_markup_stay_text_and_their_buttons_work(
     assert browser.console() == []  # which would have what the content policy has blocked
 
 
+def test_a_click_never_hits_the_button_that_has_replaced_its_own(
+    cluster: Cluster, served: Served, browser: Browser
+) -> None:
+    queue = cluster.queue("clicked")
+    queue.put(1)
+    browser.open(served.url + "queue?name=clicked")
+    shows(browser, "Pause", "#actions")
+    box = browser.run("return document.querySelector('#actions button').getBoundingClientRect()")
+    x, y = box["x"] + box["width"] / 2, box["y"] + box["height"] / 2
+    browser.run(
+        "window.sent = 0; addEventListener('submit', () => sent++);"
+        f"const hit = () => document.elementFromPoint({x}, {y}).tagName;"
+        "new MutationObserver(() => (window.hitAtOnce = hit()))"
+        ".observe(document.getElementById('actions'), {childList: true});"
+    )
+    browser.click_at(x, y)
+    shows(browser, "Resume", "#actions")
+    assert browser.run("return hitAtOnce") != "BUTTON"
+    until(lambda: browser.run("return !document.getAnimations().length"), "the button is ready")
+    browser.click_at(x, y, count=2)
+    assert browser.run("return sent") == 1 and queue.stats().paused
+    browser.click_at(x, y)
+    until(lambda: not queue.stats().paused, "the queue is resumed")
+    queue.take().done()
+
+
 def test_an_update_keeps_scroll_selection_focus_and_what_was_typed(
     cluster: Cluster, served: Served, browser: Browser
 ) -> None:

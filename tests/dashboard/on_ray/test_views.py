@@ -2,11 +2,13 @@
 
 import asyncio
 import json
+import os
 import re
 import ssl
 import time
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 import ray
@@ -16,9 +18,11 @@ import raycons
 from raycons import Cluster, aio
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import new_transaction
+from raycons.dashboard.actions import ACTIONS
 from raycons.dashboard.attention import ARCHIVE_LAG_S
+from raycons.dashboard.formatting import url
 from raycons.dashboard.listings import ITEMS, ROWS
-from raycons.features.transactions.records import TransactionRecords
+from raycons.features.transactions.records import UNREACHED, TransactionRecords
 from raycons.runtime.cluster.ray_connection.heads import joined_head
 from tests.dashboard.served import Served
 from tests.dashboard.test_values import MakesDirectory
@@ -83,7 +87,8 @@ def test_items_come_in_pages_and_none_is_unpickled(
 def test_failed_items_do_not_hide_those_that_wait(cluster: Cluster, served: Served) -> None:
     queue = cluster.queue("mixed", attempts=1)
     queue.put_all(["x"] * (ITEMS + 1))
-    queue.work(int, timeout=0.1)
+    for _ in range(ITEMS + 1):
+        queue.take().give_back("no number")
     queue.put("later", after=600)
     queue.put("now")
     assert [each["value"] for each in served.data("queue.json?name=mixed")["items"]] == ["'now'"]
@@ -118,6 +123,87 @@ def test_keys_come_in_pages_without_those_of_raycons(cluster: Cluster, served: S
     assert key["value"] == "postgresql://ada:***@db" and 500 < key["ttl_s"] <= 600
 
 
+def test_a_name_with_a_password_is_sent_as_an_alias_that_works(
+    cluster: Cluster, served: Served
+) -> None:
+    name = "zz/postgresql://ada:hunter2@db"
+    cluster.kv().put(name, b"up")
+    with cluster.lock(name):
+        assert "hunter2" not in str(served.data("locks.json?prefix=zz", lambda it: it["claims"]))
+    (row,) = served.data("keys.json?prefix=zz/")["keys"]
+    assert served.data(url("key.json", name=row["key"]))["value"] == "up"
+    for path in ("keys?prefix=zz/", url("key", name=row["key"]), url("batch", name=name)):
+        assert "hunter2" not in served.ask(path)[1]
+    cluster.kv().delete(name)
+
+
+def test_an_action_on_a_missing_object_fails(cluster: Cluster, served: Served) -> None:
+    for action in ACTIONS:
+        for more in ("", "&id=77"):
+            status, _ = served.ask(f"{action}?name=missing&confirmed=yes{more}", "POST")
+            assert status >= 400, action + more
+    assert not cluster.queue("missing").stats().paused
+
+
+def test_one_unit_does_not_resume_a_cancelled_job(cluster: Cluster, served: Served) -> None:
+    job = cluster.map("halted", lambda n: time.sleep(600 / n), [0, 1], parallel=2, attempts=1)
+    eventually(lambda: job.progress().failed, within_s=90, what="the failure")
+    job.cancel()
+    with pytest.raises(raycons.JobCancelled, match="retry without units"):
+        job.retry(group=job.error_groups()[0])
+    assert served.ask("batch-retry?name=halted&number=0", "POST")[0] == 400
+    assert job.progress().cancelled and job.progress().failed == 1
+    served.data("batch.json?name=halted", lambda it: it["progress"]["state"] == "cancelled")
+    html = served.ask("batch?name=halted")[1]
+    assert re.findall(r'batch-retry[^>]*><button class="">([^<]*)', html) == [
+        "Resume and retry 1 failed unit"
+    ]
+    job.delete()
+
+
+def test_the_groups_of_a_queue_follow_its_items(cluster: Cluster, served: Served) -> None:
+    queue = cluster.queue("regrouped", attempts=1)
+    queue.put(1)
+    for error in ("no route", "bad address"):
+        queue.take().give_back(error)
+        shown = served.data(
+            "queue.json?name=regrouped",
+            lambda it, error=error: [each["error"] for each in it["failed_items"]] == [error],
+        )
+        assert [each["error"] for each in shown["failures"]] == [error]
+        queue.retry()
+    queue.take().done()
+
+
+def test_caspaxos_shows_only_the_views_that_it_has(cluster_factory: ClusterFactory) -> None:
+    cluster = cluster_factory.start(protocol="caspaxos", replicas=1)
+    cluster.kv().put("a", b"1")
+    with Served("dashboard", "--name", cluster.name, ray=joined_head()) as served:
+        served.wait_for("serving")
+        assert served.data("key.json?name=a")["value"] == "1"
+        html = served.ask("")[1]
+        assert "Nothing needs attention" in html and "banner warn" not in html
+        assert re.findall(r'<li><a href="([^"]*)', html) == ["./", "consensus"]
+        assert [served.ask(view)[0] for view in ("consensus", "queues")] == [200, 404]
+
+
+def test_the_overview_begins_with_a_class_that_has_stopped(cluster_factory: ClusterFactory) -> None:
+    class Bank:
+        def crash(self) -> None:
+            os._exit(1)
+
+    cluster = cluster_factory.start(state_machine=Bank, version=2, replicas=1)
+    with Served("dashboard", "--name", cluster.name, ray=joined_head()) as served:
+        shown = served.data("overview.json", lambda it: it["state_machine"])["state_machine"]
+        assert shown == {"name": "Bank", "version": 2, "stopped": False}
+        with pytest.raises(raycons.OutcomeUnknown):
+            cluster.state_machine(timeout=5).crash()
+        data = served.data("overview.json", lambda it: (it["state_machine"] or {}).get("stopped"))
+        assert data["state_machine"] == shown | {"stopped": True}
+        assert data["problems"][0]["kind"] == "class" and "skip-call" in data["problems"][0]["text"]
+        eventually(lambda: "Bank has stopped" in served.ask("keys")[1], within_s=60, what="a badge")
+
+
 def test_locks_limits_schedules_and_actors(cluster: Cluster, served: Served) -> None:
     @raycons.durable
     class Counter:
@@ -145,11 +231,17 @@ def test_a_decided_transaction_is_shown_until_it_has_ended_everywhere(
     cluster: Cluster, served: Served
 ) -> None:
     id = new_transaction("5e1f9c0a", "", int(1000 * (time.time() - 90)))
-    databases = ["db:5432/shop"]
+    databases = ["db:5432/bank", "db:5432/shop"]
+    note = UNREACHED + quote(databases[1], safe="").encode()
+    cluster.kv().put(note, b"connection refused")
     cluster._client.run(lambda each: TransactionRecords(each).decide(id, Outcome.ABORT, databases))
     (shown,) = served.data("transactions.json", lambda data: data["transactions"])["transactions"]
-    assert (shown["id"], shown["decision"], shown["waits_for"]) == (id, "abort", databases)
+    assert (shown["id"], shown["decision"], shown["waits_for"]) == (id, "abort", databases[1:])
     assert shown["age_s"] >= 90 and "db:5432/shop" in served.ask("transactions")[1]
+    cluster.kv().delete(note)
+    served.data(
+        "transactions.json", lambda it: it["transactions"][0]["waits_for"] == ["the resolver"]
+    )
     cluster._client.run(lambda each: TransactionRecords(each).close([id]))
     served.data("transactions.json", lambda data: not data["transactions"])
 

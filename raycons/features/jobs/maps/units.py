@@ -59,6 +59,11 @@ class UnitReader:
         spec = self.batch._spec
         return self._records.id, b"" if spec.is_open else spec.selection
 
+    @property
+    def retries_id(self) -> tuple[bytes, int]:
+        """Changes when failed units get another try."""
+        return self.batch._spec.tries, self.batch._spec.redone
+
     async def timeline(self) -> Timeline:
         """The units, or rows, that have ended over time."""
         return await self._records.timeline()
