@@ -119,9 +119,9 @@ class _StandIn:
                 names = attributes.get("_fields") or attributes.get("__dataclass_fields__", ())
                 made.field_names = tuple(names)
                 return made
-        made = super().__new__(cls)
-        made.arguments = arguments
-        return made
+        instance = super().__new__(cls)
+        instance.arguments = arguments
+        return instance
 
     def __call__(self, *arguments: Any) -> Any:
         match self.arguments:
