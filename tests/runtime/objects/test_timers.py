@@ -43,6 +43,8 @@ class Alarms:
             self.set(0, name)
         if name == "bad":
             raise KeyError(name)
+        if name == "url":
+            raise OSError("." * 260 + _[0])
         if name == "long":
             raise ValueError("1 error\n  in a field")
 
@@ -177,6 +179,10 @@ def test_the_status_shows_the_exception_of_a_timer() -> None:
     group.call("set", 1, "long")
     group.idle(5)
     assert group.machines[1].status()["timer_failure"].endswith("ValueError: 1 error in a field")
+    group.call("set", 1, "url", f"postgresql://ada:{'hunter2' * 9}@db")
+    group.idle(5)
+    failure = group.machines[1].status()["timer_failure"]
+    assert "ada:***@db" in failure and "hunter" not in failure
 
 
 def test_timers_wait_while_the_disks_have_no_room_for_calls() -> None:

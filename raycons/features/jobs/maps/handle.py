@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from raycons.compatibility.classes import Relocated
-from raycons.errors import BadArgument, OutcomeUnknown, RayconsError, Unavailable
+from raycons.errors import BadArgument, JobCancelled, OutcomeUnknown, RayconsError, Unavailable
 from raycons.features.jobs.maps.bar import ProgressBar, find_display
 from raycons.features.jobs.maps.core.durations import Durations
 from raycons.features.jobs.maps.errors import (
@@ -280,12 +280,21 @@ class AsyncJob[R](TableMethods, NotPicklable, metaclass=Relocated):
 
         If none of the selected units has failed, nothing changes. The remaining failures still
         count toward `max_failed`, so a job that hit this limit may pause again immediately.
+
+        Raises JobCancelled for `units` or a `group` of a cancelled job.
         """
         if units is not None and group is not None:
             raise BadArgument("pass either units or a group")
         if isinstance(units, Iterator):  # the call may be repeated
             units = await in_calling_thread(list, units)
         retry = partial(self._retry, units, checked_group(group))
+        if units is not None or group is not None:
+            _, spec = await retry_until_timeout(self._records.read_spec, timeout)
+            if spec.is_cancelled:
+                raise JobCancelled(
+                    f"job {self.name!r} was cancelled, and cannot run only some units: to resume "
+                    "all of it, retry without units or a group"
+                )
         count = await retry_until_timeout(retry, timeout, OutcomeUnknown)
         await ensure_coordinator(self._client, self._cluster)
         return count

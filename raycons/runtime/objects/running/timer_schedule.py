@@ -1,6 +1,7 @@
 """A member's own part in timers: how many to propose at once, and what to report about them."""
 
 import logging
+import reprlib
 from itertools import dropwhile
 
 from raycons.runtime.objects.process.host import Host
@@ -9,7 +10,8 @@ from raycons.runtime.objects.running.timers import Timers
 from raycons.runtime.state_machines.contract import STAMPED_FORMAT
 from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv.objects import Status
-from raycons.util.formatting import brief
+from raycons.util.formatting import shortened
+from raycons.util.masking import masked
 
 log = logging.getLogger(__name__)
 
@@ -17,6 +19,8 @@ SOON_US = 1_100_000  # more than the time between two calls of `due_command`
 ENTRY_S = 0.004  # the time for the timers of one entry, so that calls get their turn
 FIRST_BATCH, MAX_BATCH = 8, 1000
 HOLD_S = 20.0  # after the last snapshot of a cluster that is stopping
+
+_repr = reprlib.Repr(maxstring=5000, maxother=5000).repr  # long enough to recognize a secret
 
 
 class TimerSchedule:
@@ -69,10 +73,11 @@ class TimerSchedule:
             instance.timers.pause()
         self._timer_s += (self._host.now() - began - self._timer_s) / 8
         if timer is not None and status is Status.RAISED:
-            call = f"{instance.info.name}.{timer.method}({', '.join(map(brief, timer.arguments))})"
+            arguments = (shortened(masked(_repr(each)), 60) for each in timer.arguments)
+            call = f"{instance.info.name}.{timer.method}({', '.join(arguments)})"
             if not self.failure.startswith(f"the timer {instance.info.name}.{timer.method}("):
                 log.warning("event=timer-failed id=%d call=%s traceback=%r", id, call, text)
-            self.failure = f"the timer {call} has raised {_exception_in(text):.300}"
+            self.failure = f"the timer {call} has raised {masked(_exception_in(text)):.300}"
 
 
 def _exception_in(traceback: str) -> str:
