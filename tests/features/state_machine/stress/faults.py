@@ -184,7 +184,7 @@ class Faults:
         assert {each.pid for each in self._copies()} == pids
 
     def _refuses_data(self) -> bool:
-        with contextlib.suppress(raycons.NoRoom):
+        with contextlib.suppress(raycons.NoRoom, raycons.OutcomeUnknown):
             return not self.cluster.kv().put("key", b"1", timeout=PATIENCE_S)
         return True
 
