@@ -15,6 +15,7 @@ from raycons.errors import MembersMissing, Unavailable, Unsupported
 from raycons.features.backups.file import BackupHeader, BackupWriter
 from raycons.features.kv.handle import AsyncKv
 from raycons.runtime.client.calling_thread import in_calling_thread
+from raycons.runtime.client.names import INTERNAL
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.hosts import encode_settings
 from raycons.runtime.cluster.lost_quorum import last_copy, unless_quorum_lost
@@ -116,13 +117,18 @@ async def _copy(
     )
 
 
+async def _count_keys(kv: AsyncKv[bytes]) -> int:
+    found = [await kv.range(prefix=each, limit=1, keys_only=True) for each in (b"", INTERNAL)]
+    return sum(each.count for each in found)
+
+
 class BackupProgress:
     """Reports how far a backup is. It counts the keys meanwhile, to estimate the size of all."""
 
     def __init__(self, client: AsyncClient, progress: Progress) -> None:
         self._progress = progress
         self._records = self._bytes = 0  # copied so far
-        self._counting = asyncio.ensure_future(AsyncKv(client).range(limit=1, keys_only=True))
+        self._counting = asyncio.ensure_future(_count_keys(AsyncKv(client)))
 
     async def copied(self, piece: bytes) -> None:
         """Report another piece."""
@@ -130,7 +136,7 @@ class BackupProgress:
         self._bytes += len(piece)
         total_bytes = 0
         if self._counting.done() and self._counting.exception() is None:
-            total = max(self._counting.result().count, self._records)
+            total = max(self._counting.result(), self._records)
             total_bytes = self._bytes * total // self._records
         await in_calling_thread(self._progress, self._bytes, total_bytes)
 

@@ -5,6 +5,7 @@ blocking       the same for blocking code
 entries        the results of reads and transactions
 builder        checks keys and values, and builds operations
 pages          reads ranges of any size in parts
+internal_keys  leaves the keys of raycons itself out of ranges
 parts          stores oversized values in parts
 transactions   conditions, and the steps that depend on them
 queue_steps    transactions that change queues, too

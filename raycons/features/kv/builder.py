@@ -7,6 +7,7 @@ from typing import Any
 
 from raycons.errors import BadArgument
 from raycons.features.kv.entries import Entry, Key
+from raycons.features.kv.internal_keys import around_internal, is_internal, skips_internal
 from raycons.features.kv.pages import RangePager
 from raycons.runtime.client.names import INTERNAL, text_bytes
 from raycons.runtime.client.requests.follower_reads import SESSION, StalenessBound
@@ -26,7 +27,6 @@ _LEVELS: dict[str, ReadLevel | StalenessBound] = {
     "stale": ReadLevel.STALE,
 }
 _NEWEST_REVISION = 2**63 - 1
-_AFTER_INTERNAL = after_prefix(INTERNAL)
 _NOW = 0  # the revision that stands for the current one
 
 
@@ -160,15 +160,10 @@ class OperationBuilder[V]:
         if prefix is None and start is None and end is None:
             raise BadArgument('delete_range needs bounds; to delete every key, pass prefix=""')
         first, last = self.span(prefix, start, end)
-        if first.startswith(INTERNAL) and len(last) > 0 and last <= _AFTER_INTERNAL:
+        if is_internal(first, last):
             self.writable_key(start if prefix is None else prefix)  # type: ignore[arg-type]
             return (commands.Delete(first, last),)
-        parts = []
-        if first < INTERNAL:
-            parts.append(commands.Delete(first, min(last or INTERNAL, INTERNAL)))
-        if not last or last >= _AFTER_INTERNAL:
-            parts.append(commands.Delete(max(first, _AFTER_INTERNAL), last))
-        return tuple(parts)
+        return tuple(commands.Delete(*part) for part in around_internal(first, last))
 
     def swap(self, key: Key, expect: V | None, value: V) -> commands.CompareAndSwap:
         """Check the arguments, and build the operation."""
@@ -214,7 +209,8 @@ class OperationBuilder[V]:
     ) -> RangePager:
         """Check the arguments, and build the queries for a range in pages of `page` entries."""
         page = check_whole_number("page", page, 1)
-        return RangePager(self.range(prefix, start, end, page, keys_only, revision, descending))
+        query = self.range(prefix, start, end, page, keys_only, revision, descending)
+        return RangePager(query, skips_internal(query.key, query.end))
 
     def watch_bounds(
         self, prefix: Key | None, key: Key | None, start: Key | None, end: Key | None

@@ -31,6 +31,7 @@ from raycons.features.kv.fencing import (
     fenced_with_resume,
     with_ttl,
 )
+from raycons.features.kv.internal_keys import skips_internal
 from raycons.features.kv.pages import LimitedRangePager, RangePager
 from raycons.features.kv.queue_steps import TxnWithQueueSteps
 from raycons.features.kv.transactions import KeyOf, Steps, TxnBuilder, merge_step_results
@@ -382,6 +383,7 @@ class AsyncKv[V]:
         """Return all entries with `prefix`, or in the range [`start`, `end`), at one revision.
 
         Fetches large results in pages. If the result does not fit in memory, use `scan`.
+        Internal keys, which start with "raycons/", are skipped if the range also covers other keys.
 
         Args:
             prefix: the key prefix. An empty prefix, or no bounds at all, selects every key.
@@ -448,6 +450,8 @@ class AsyncKv[V]:
     ) -> AsyncWatch[V]:
         """Watch a range of keys; iterate over its changes with `async for`.
 
+        Internal keys are skipped, as in `range`.
+
         Args:
             prefix: the key prefix. An empty prefix, or no bounds at all, selects every key.
             key: watch only this key.
@@ -497,7 +501,7 @@ async def read_first(
     timeout: float | None,
 ) -> tuple[LimitedRangePager, float]:
     """The entries of a range up to its limit, and their maximum age in seconds."""
-    first, age_s = LimitedRangePager(query), 0.0
+    first, age_s = LimitedRangePager(query, skips_internal(query.key, query.end)), 0.0
     while first.query is not None:
         page, lag_s = await client.read(first.query, level, timeout)
         first.advance(page)
@@ -514,7 +518,7 @@ async def count_beyond_limit(
     """The number of entries that the limit left out."""
     if first.uncounted is None:
         return 0
-    pages, counted = RangePager(first.uncounted), 0
+    pages, counted = RangePager(first.uncounted, first.skips_internal), 0
     while pages.query is not None:
         page, _ = await client.read(pages.query, level, timeout)
         pages.advance(page)

@@ -16,9 +16,12 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Any, NamedTuple, NoReturn, Self
 
+from msgspec.structs import replace
+
 from raycons.errors import BadArgument, OutcomeUnknown
 from raycons.features.kv.builder import OperationBuilder
 from raycons.features.kv.entries import Entries, Entry, Key, Outcome, UnreadableEntry
+from raycons.features.kv.internal_keys import around_internal, skips_internal
 from raycons.features.kv.queue_steps import QueueTxnStep, TxnWithQueueSteps
 from raycons.runtime.client.requests.calls import operation_bytes
 from raycons.runtime.member.disk_space import SpaceFreeingTxn
@@ -126,7 +129,7 @@ class Step(NamedTuple):
     """An operation in a transaction, created with `kv.op`."""
 
     operation: commands.Step
-    others: tuple[commands.Delete, ...] = ()  # the rest of a range; see `builder.delete_range`
+    others: tuple[commands.Step, ...] = ()  # the rest of a range, beyond the internal keys
 
 
 class Steps[V]:
@@ -173,7 +176,11 @@ class Steps[V]:
         All ranges of a transaction share this limit, so the last one may be empty.
         """
         asked = self._builder.range(prefix, start, end, limit, keys_only, 0, descending)
-        return Step(asked)
+        if not skips_internal(asked.key, asked.end):
+            return Step(asked)
+        spans = around_internal(asked.key, asked.end or b"")[:: -1 if descending else 1]
+        first, *others = (replace(asked, key=key, end=end) for key, end in spans)
+        return Step(first, tuple(others))
 
 
 class TxnBuilder[V]:
@@ -289,7 +296,9 @@ def _result[V](
         case commands.RangeDone(_, pairs) if step.operation.end is None:  # type: ignore[union-attr]
             return entry(pairs[0]) if pairs else None
         case _:
-            return Entries(tuple(map(entry, done.pairs)), done.revision, done.count, done.more)
+            pairs = done.pairs[: step.operation.limit or None]  # type: ignore[union-attr]
+            more = done.more or len(pairs) < len(done.pairs)
+            return Entries(tuple(map(entry, pairs)), done.revision, done.count, more)
 
 
 def _key_steps(steps: list[Step | QueueTxnStep]) -> tuple[commands.Step, ...]:
@@ -310,10 +319,16 @@ def allow_on_full_disk(draft: TxnBuilder[Any]) -> None:
 
 
 def merge_step_results(parts: Iterable[Any]) -> Any:
-    """The result of a step from those of its operations: of one, or of several deletions."""
+    """The result of a step from those of its operations: of one, or of the parts of a range."""
     first, *others = parts
     if not others:
         return first
+    if isinstance(first, commands.RangeDone):
+        [rest] = others
+        pairs = first.pairs if first.more else first.pairs + rest.pairs
+        return replace(
+            rest, pairs=pairs, count=first.count + rest.count, more=first.more or rest.more
+        )
     return commands.DeleteDone(others[-1].revision, sum(part.deleted for part in (first, *others)))
 
 

@@ -1,4 +1,4 @@
-"""Plain writes do not touch the keys of durable actors, steps and transactions by mistake."""
+"""Plain reads and writes do not touch the keys of durable actors, steps and transactions."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -31,7 +31,7 @@ def with_kv(use: Callable[[AsyncKv[bytes]], Coroutine[Any, Any, None]]) -> None:
 
 
 async def keys(kv: AsyncKv[bytes]) -> list[bytes]:
-    return [entry.key for entry in await kv.range()]
+    return sorted(entry.key for entry in (*await kv.range(), *await kv.range(prefix="raycons/")))
 
 
 def test_text_never_names_an_internal_key_to_change() -> None:
@@ -81,6 +81,49 @@ def test_a_deleted_range_leaves_the_internal_keys_in_it(
 
     with_kv(use)
     with_kv(use_transaction)
+
+
+@pytest.mark.parametrize("descending", [False, True])
+@pytest.mark.parametrize(
+    ("bounds", "shown"),
+    [
+        ({}, [b"a", b"raycons0", b"z"]),
+        ({"prefix": b"r"}, [b"raycons0"]),
+        ({"end": "raycons/p"}, [b"a"]),
+        ({"end": "raycons0"}, [b"a"]),
+        ({"start": "raycons/b"}, [b"raycons0", b"z"]),
+        ({"prefix": "raycons/"}, INTERNAL),
+        ({"start": "raycons/b", "end": "raycons/p"}, INTERNAL[1:]),
+    ],
+)
+def test_a_range_has_internal_keys_only_if_it_asks_for_them(
+    bounds: dict[str, Any], shown: list[bytes], descending: bool
+) -> None:
+    asked, expected = bounds | {"descending": descending}, sorted(shown, reverse=descending)
+
+    async def use(kv: AsyncKv[bytes]) -> None:
+        assert [entry.key async for entry in kv.scan(**asked, page=1)] == expected
+        for limit in range(4):
+            done = await kv.txn().then(kv.op.range(**asked, limit=limit)).commit()
+            results: list[Any] = [await kv.range(**asked, limit=limit), *done.results]
+            for found in results:
+                assert [entry.key for entry in found] == expected[: limit or None]
+                assert (found.count, found.more) == (len(shown), 0 < limit < len(shown))
+
+    with_kv(use)
+
+
+def test_a_watch_has_internal_keys_only_if_it_asks_for_them() -> None:
+    async def use(kv: AsyncKv[bytes]) -> None:
+        done = await kv.txn().then(kv.op.put("b", b""), kv.op.put(NEW, b"")).commit()
+        watch = kv.watch(after=0)
+        changes = [await anext(watch) for _ in range(4)]
+        assert [each.key for each in changes] == [b"a", b"raycons0", b"z", b"b"]
+        assert changes[-1].last
+        assert watch.revision == done.revision
+        assert (await anext(kv.watch("raycons/", after=0))).key == INTERNAL[0]
+
+    with_kv(use)
 
 
 def test_bytes_name_internal_keys() -> None:

@@ -47,6 +47,6 @@ def test_a_running_cluster_is_left_healed_and_with_nothing_but_its_own(
     after = cluster.status()
     assert (after.uuid, after.voters) == (before.uuid, before.voters)
     assert {one.pid for one in after.replicas} != {one.pid for one in before.replicas}  # killed
-    left = [entry.name for entry in cluster.kv().range(prefix="")]
-    assert [name for name in left if not name.startswith("raycons/revive/")] == ["mine"]
+    assert [entry.name for entry in cluster.kv().range()] == ["mine"]
+    assert all("/revive/" in entry.name for entry in cluster.kv().range(prefix="raycons/"))
     assert kv.get("mine") == b"1"
