@@ -79,7 +79,7 @@ def gateway_options(
             "--insecure",
             is_flag=True,
             default=None,
-            help="Serve the etcd protocol to other hosts even without TLS or users.",
+            help="Serve the etcd protocol to other hosts without authenticating them.",
         ),
     ]
 

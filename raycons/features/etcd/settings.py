@@ -18,7 +18,7 @@ class EtcdSettings(msgspec.Struct, frozen=True, kw_only=True):
     certificate: str | None = None  # with `key`: the files for TLS
     key: str | None = None
     client_authority: str | None = None  # clients must show a certificate that it has signed
-    insecure: bool = False  # allows other hosts to connect without TLS and without users
+    insecure: bool = False  # allows other hosts to connect without authentication
     advertise: tuple[str, ...] = ()  # the URLs of the gateways, for the list of members
     max_txn_ops: int = 128  # as etcd's flag
     progress_s: float = 600.0  # between two progress notices of a watch that asked for them
@@ -73,11 +73,12 @@ def check_etcd_settings(settings: EtcdSettings) -> EtcdSettings:
     for url in settings.advertise:
         if not _is_url(url):
             raise BadArgument(f"advertise={url!r}: expected a URL such as http://10.0.0.1:2379")
-    guarded = settings.certificate or settings.users or settings.insecure
+    guarded = settings.users or settings.client_authority or settings.insecure
     if not guarded and not _is_loopback(settings.host):
         raise BadArgument(
             f"on {settings.host or 'all addresses'}, anyone who can reach the port could read and "
-            "change everything: configure a TLS certificate or users, or allow it as insecure"
+            "change everything, even with TLS: set users= or client_authority= in EtcdSettings, or "
+            "pass the command line option of that name"
         )
     return settings
 

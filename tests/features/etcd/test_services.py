@@ -331,9 +331,11 @@ def test_a_file_without_proper_users_is_refused(tmp_path: Path, text: str) -> No
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "", "::", "192.0.2.1", "example"])
 def test_another_address_than_loopback_needs_a_guard(host: str) -> None:
-    with pytest.raises(BadArgument, match="anyone who can reach the port"):
-        check_etcd_settings(EtcdSettings(host=host))
-    for guard in ({"users": "file"}, {"certificate": "a", "key": "b"}, {"insecure": True}):
+    tls = {"certificate": "a", "key": "b"}
+    for unguarded in ({}, tls):
+        with pytest.raises(BadArgument, match=r"anyone who can reach the port.* set users="):
+            check_etcd_settings(EtcdSettings(host=host, **unguarded))
+    for guard in ({"users": "file"}, tls | {"client_authority": "c"}, {"insecure": True}):
         check_etcd_settings(EtcdSettings(host=host, **guard))
 
 
