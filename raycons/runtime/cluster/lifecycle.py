@@ -47,6 +47,7 @@ from raycons.runtime.cluster.member_actors import (
     kill_members,
 )
 from raycons.runtime.cluster.naming import check_name, running_clusters
+from raycons.runtime.cluster.own_home import check_own_home
 from raycons.runtime.cluster.ray_connection.connecting import (
     join_ray,
     shutdown_unused_ray,
@@ -173,6 +174,8 @@ async def _start_and_open(
         if machines > 1:
             await wait_for_machines(name, settings, machines, timeout_s)
         supervisor = await call_in_thread(_supervisor, check_name(name), supervisor_class)
+        if prepare is None:  # an archive brings the data to any home
+            await check_own_home(name, settings, supervisor)
         cluster_spec = await _start(supervisor, settings, deadline - loop.time(), asked)
         await configure(supervisor, deadline - loop.time())
         if settings.path is None and settings.storage == "disk" and "RAYCONS_HOME" in os.environ:

@@ -1,4 +1,4 @@
-"""A warning if the running Ray has another RAYCONS_HOME than the program."""
+"""The running Ray has another RAYCONS_HOME than the program."""
 
 import asyncio
 import warnings
@@ -6,7 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from raycons.errors import ClusterExists
+from raycons.runtime.cluster import own_home
+from raycons.runtime.cluster.hosts import HostReport
 from raycons.runtime.cluster.lifecycle import _warn_of_other_root
+from raycons.runtime.cluster.markers import ClusterMarker, write_marker
+from raycons.runtime.cluster.settings import ClusterSettings
 
 
 class Method:
@@ -38,3 +43,26 @@ def test_a_home_that_is_not_used_is_said(monkeypatch: pytest.MonkeyPatch, tmp_pa
         monkeypatch.chdir(tmp_path)
         monkeypatch.setenv("RAYCONS_HOME", "mine")  # as only former releases took it
         asyncio.run(_warn_of_other_root("prod", Answering(str(tmp_path / "mine"))))
+
+
+@pytest.mark.parametrize("uuid", [None, "another", "own"])
+def test_a_start_is_refused_if_ray_lacks_the_cluster_in_the_own_home(
+    uuid: str | None, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    async def inspect_hosts(*_: object) -> list[HostReport]:
+        marker = ClusterMarker(name="prod", uuid=uuid) if uuid else None
+        return [HostReport(host="h", node="n", hostname="h", root="/theirs", marker=marker)]
+
+    def check(name: str, path: str | None = None) -> None:
+        asyncio.run(own_home.check_own_home(name, ClusterSettings(path=path), Answering("/theirs")))
+
+    monkeypatch.setenv("RAYCONS_HOME", str(tmp_path))
+    monkeypatch.setattr(own_home, "inspect_hosts", inspect_hosts)
+    write_marker(ClusterMarker(name="prod", uuid="own"))
+    check("new")
+    check("prod", path="/chosen")
+    if uuid == "own":
+        check("prod")
+    else:
+        with pytest.raises(ClusterExists, match=f"/theirs: start Ray with RAYCONS_HOME={tmp_path}"):
+            check("prod")
