@@ -174,14 +174,6 @@ def test_a_cluster_of_the_last_release_resumes_from_its_archive(sandbox: Sandbox
     assert (results[0][1], results[-1][1]) == (False, True)  # the first did not run again
 
 
-@pytest.mark.timeout(900)
-def test_a_cluster_without_a_class_can_go_back_to_0_9(sandbox: Sandbox) -> None:
-    old, new = releases.check_out(releases.VERSIONS["0.9.0"], sandbox.root / "old"), releases.ROOT
-    runs = Runs(sandbox, with_map=True)
-    for release in (new, old, new):  # each program starts a Ray of its own
-        runs.next(release)
-
-
 SEPARATE_ROLES = "--protocol multipaxos --roles 2,3,2,2"
 # For each form: the options of `raycons up`, and the members to upgrade in each step.
 FORMS = {

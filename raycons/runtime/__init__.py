@@ -19,7 +19,7 @@ member/           the engine that connects a protocol to a store, a state machin
 objects/          runs a user's object in a member: `raycons.start(state_machine=...)`
 user_code/        sends a program's own code to other processes, and notices edits
 serialization/    converts users' values, functions and classes to bytes and back
-stamps            the date and the seed that a leader adds to the calls of an object
+stamps            the date that a leader adds to each entry, and the seed for an object
 state_machines/   apply the committed entries
 store/            a member's disk: a write-ahead log and RocksDB
 transport/        moves messages, over TCP or Ray actor calls

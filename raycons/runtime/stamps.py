@@ -1,8 +1,8 @@
-"""The date, time zone and random seed that a leader adds to each command of a group with an object.
+"""The date that a leader adds to each command, and for an object also a time zone and a seed.
 
-A stamp has the date in microseconds since 1970 (8 bytes), a seed (16 bytes), and the time zone.
-The zone is a POSIX rule, such as "CET-1CEST,M3.5.0,M10.5.0/3", so it needs no database on the other
-hosts. The seed is a secret: tokens are derived from it.
+A stamp has the date in microseconds since 1970 (8 bytes). In a group with an object, a random seed
+(16 bytes) and the time zone follow. The zone is a POSIX rule, such as "CET-1CEST,M3.5.0,M10.5.0/3",
+so it needs no database on the other hosts. The seed is a secret: tokens are derived from it.
 """
 
 import functools
@@ -10,7 +10,9 @@ import os
 from pathlib import Path
 from time import time_ns
 
-DATE_BYTES, SEED_BYTES = 8, 16
+from raycons.runtime.state_machines.contract import DATE_BYTES
+
+SEED_BYTES = 16
 ZONE_AT = DATE_BYTES + SEED_BYTES
 MAX_ZONE_BYTES = 100
 
@@ -20,8 +22,13 @@ def make_stamp(date_us: int, seed: bytes, zone: bytes = b"") -> bytes:
     return date_us.to_bytes(DATE_BYTES) + seed + zone
 
 
+def date_stamp() -> bytes:
+    """The stamp of this host at this moment, for a group without an object."""
+    return (time_ns() // 1000).to_bytes(DATE_BYTES)
+
+
 def current_stamp() -> bytes:
-    """The stamp of this host at this moment."""
+    """The same for a group with an object."""
     return make_stamp(time_ns() // 1000, os.urandom(SEED_BYTES), local_zone())
 
 

@@ -19,7 +19,7 @@ from raycons.cli.main import cli
 from raycons.lab.chaos import kinds
 from raycons.lab.chaos.transactions import run as transactions
 from raycons.lab.simulation.mutants import all_mutants, choose
-from raycons.runtime.state_machines.contract import OBJECT_VERSION
+from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.state_machines.kv import formats
 from raycons.runtime.transport.contract import SUPPORTED_VERSIONS
 from raycons.verify.models import BUILT_IN
@@ -154,7 +154,7 @@ def test_the_layers_are_listed_in_their_order() -> None:
 
 
 def test_the_formats_of_commands_are_listed() -> None:
-    real = [str(number) for number in range(1, OBJECT_VERSION + 1)]
+    real = [str(number) for number in range(1, VERSION + 1)]
     compare(f"the table in {FORMATS}", (row[0] for row in rows(read(FORMATS), "format")), real)
     in_docstring = re.findall(r"^ +format (\d+) ", formats.__doc__, re.MULTILINE)
     compare("the docstring of raycons/runtime/state_machines/kv/formats.py", in_docstring, real)

@@ -12,7 +12,7 @@ from raycons.features.archive.stores import reach_bucket
 from raycons.features.backups.file import BackupHeader, BackupWriter
 from raycons.runtime.cluster.hosts import encode_settings
 from raycons.runtime.member.replay import in_pieces
-from raycons.runtime.state_machines.contract import newest_version
+from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.store.directory import FORMAT
 
 
@@ -51,7 +51,7 @@ def _write(scratch: Scratch, claim: Claim, made_at: float, file: Path) -> None:
         settings=encode_settings(scratch.settings).decode(),
         made_at=made_at,
         store_format=FORMAT,
-        version=newest_version(has_object=scratch.settings.state_machine),
+        version=VERSION,
         revision=replay.machine.revision,
         index=replay.last.index,
         term=replay.last.term,

@@ -23,7 +23,7 @@ from typing import IO, Self
 import msgspec
 
 from raycons.errors import BadArgument, StoreCorrupt, StoreFormatMismatch
-from raycons.runtime.state_machines.contract import OBJECT_VERSION
+from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.store.directory import FORMAT
 from raycons.runtime.store.host import sync_directory
 from raycons.runtime.system import disks
@@ -183,12 +183,12 @@ class BackupReader:
             header = msgspec.msgpack.decode(self._frame(), type=BackupHeader)
         except struct.error, ValueError, msgspec.MsgspecError:
             raise StoreCorrupt(f"{self._file} is damaged: its header cannot be read") from None
-        if header.store_format != FORMAT or header.version > OBJECT_VERSION:
+        if header.store_format != FORMAT or header.version > VERSION:
             self.check()  # a flipped bit looks the same
             raise StoreFormatMismatch(
                 f"{self._file} was made by a newer version of raycons, with format "
                 f"{header.store_format}.{header.version}; this one reads up to "
-                f"{FORMAT}.{OBJECT_VERSION}"
+                f"{FORMAT}.{VERSION}"
             )
         return header
 

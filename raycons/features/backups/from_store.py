@@ -31,7 +31,7 @@ from raycons.runtime.member.replay import Replay, in_pieces
 from raycons.runtime.member.spec import without_run
 from raycons.runtime.member.storage.layout import LogBase, read_identity, restore, restore_slots
 from raycons.runtime.member.storage.state_view import Record
-from raycons.runtime.state_machines.contract import Table, newest_version
+from raycons.runtime.state_machines.contract import VERSION, Table
 from raycons.runtime.state_machines.restored import MAX_LAG, with_higher_revision
 from raycons.runtime.store import directory
 from raycons.runtime.store.contract import Store
@@ -136,7 +136,7 @@ def _write(
         settings=encode_settings(settings).decode(),
         made_at=time.time(),
         store_format=directory.FORMAT,
-        version=newest_version(has_object=settings.state_machine),
+        version=VERSION,
         revision=replay.machine.revision,
         index=replay.last.index + MAX_LAG,
         term=replay.last.term,
@@ -178,11 +178,10 @@ def _check_origin(store: Store, folder: Path) -> StoreOrigin:
             f"{folder} belongs to a member with the role {duty.name.lower()}, which holds no keys: "
             "pass the store of a member with the role replica"
         )
-    newest = newest_version(has_object=origin.state_machine)
-    if origin.configuration.version > newest:
+    if origin.configuration.version > VERSION:
         raise StoreFormatMismatch(
             f"{folder} has format {origin.configuration.version}, but this version reads only up "
-            f"to {newest}: upgrade raycons"
+            f"to {VERSION}: upgrade raycons"
         )
     return origin
 

@@ -52,7 +52,7 @@ from raycons.runtime.member.process.object_upkeep import UPKEEP_S
 from raycons.runtime.member.protocol import Action, AddLearner, GetStatus
 from raycons.runtime.objects.process.host import Host
 from raycons.runtime.stamps import SEED_BYTES, make_stamp
-from raycons.runtime.state_machines.contract import Machine, State, newest_version
+from raycons.runtime.state_machines.contract import Machine, State
 from raycons.runtime.state_machines.kv.machine import KeyValueMachine
 from raycons.runtime.state_machines.kv.objects import AwaitCondition
 from raycons.runtime.state_machines.sessions import InternalCommand, SessionTable
@@ -231,7 +231,8 @@ class _Member(MemberProcess):
     def stamp(self) -> bytes:
         """The date continues from the real one, which the object's constructor may have read."""
         date_us = round((self._backend.first_date_s + self._world.now) * 1e6)
-        return make_stamp(date_us, self._seeds.randbytes(SEED_BYTES))
+        seed = self._seeds.randbytes(SEED_BYTES) if self._scenario.has_object else b""
+        return make_stamp(date_us, seed)
 
     def report(self) -> None:
         if self._object is not None:
@@ -342,7 +343,7 @@ class _Client(ClientProcess):
 def _scenario(settings: ClusterSettings, network: NetworkConditions, think_s: float) -> Scenario:
     """A scenario without the faults and the clients of a campaign."""
     return Scenario(
-        version=newest_version(has_object=settings.state_machine),
+        has_object=settings.state_machine,
         voters=settings.replicas,
         learners=0,
         clients=0,

@@ -126,6 +126,7 @@ class Scenario(msgspec.Struct, frozen=True):
     gather_s: float = 0.0  # how long a client may collect operations for one frame
     free_bytes: int = 0  # unless 0, disks often have at most this much room for a snapshot
     version: int = VERSION  # the format of commands
+    has_object: bool = False  # whether entries need the `stamps` of a user's object
 
     @property
     def slowdown(self) -> float:

@@ -473,6 +473,9 @@ class Engine:
         if effect.leader:
             self._requests.transfers_ended(effect.leader)
             self._service.leader_elected(effect.term, effect.leader)
+            self._machine.note_leader(effect.term)
+            if self._due_at < NEVER and self._machine.is_resuming:
+                self._due_at = now
 
     def _retired(self, effect: Retired, now: float) -> None:
         self._held.clear()

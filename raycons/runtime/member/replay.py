@@ -16,7 +16,7 @@ from raycons.runtime.member.serving.applier import MACHINE, command_of
 from raycons.runtime.member.storage.layout import FIRST_GENERATION, GroupKeys, LogBase
 from raycons.runtime.member.storage.state import WriteBehindState
 from raycons.runtime.member.storage.state_view import Record, SnapshotEncoder, SnapshotInstaller
-from raycons.runtime.state_machines.contract import Table, newest_version
+from raycons.runtime.state_machines.contract import VERSION, Table
 from raycons.runtime.state_machines.journal import JournalingMachine
 from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.restored import (
@@ -52,7 +52,6 @@ class Replay:
         self._staging: SnapshotInstaller | None = None
         self._state = WriteBehindState(store, GROUP, generation, header_key=GroupKeys(GROUP).state)
         limits = key_value_limits(member)
-        self._version = newest_version(has_object=state_machine)
         if state_machine:
             self._machine = JournalingMachine(self._state, limits).with_sessions()
         else:
@@ -72,13 +71,13 @@ class Replay:
         if (
             entry.kind == EntryKind.COMMAND
             and entry.machine == MACHINE
-            and entry.version <= self._version
+            and entry.version <= VERSION
         ):
             answer = self.machine.apply(command_of(entry))
         elif entry.kind not in (EntryKind.NOOP, EntryKind.CONFIGURATION):
             raise StoreFormatMismatch(
                 f"entry {entry.index} of the log has format {entry.version}, but this version "
-                f"reads only up to {self._version}: upgrade raycons"
+                f"reads only up to {VERSION}: upgrade raycons"
             )
         self._state.end_entry(entry.index, entry.term, entry.time_us)
         self.last = LogBase(entry.index, max(entry.term, self.last.term), entry.time_us)

@@ -50,7 +50,8 @@ from raycons.runtime.member.storage.kernel_syncer import make_syncer
 from raycons.runtime.member.storage.layout import read_identity
 from raycons.runtime.member.storage.peers import PeerTable
 from raycons.runtime.member.storage.syncer import Syncer
-from raycons.runtime.state_machines.contract import STAMPED_FORMAT, VERSION, Machine, State
+from raycons.runtime.stamps import date_stamp
+from raycons.runtime.state_machines.contract import VERSION, Machine, State
 from raycons.runtime.store.contract import Store
 from raycons.runtime.store.free_space import FreeSpace, SpaceLevel
 from raycons.runtime.transport.contract import Address, ClientId, Greeting, MemberTransport, PeerId
@@ -96,6 +97,7 @@ class EngineRunner:
         process_status: Callable[[], dict[str, Any]] = dict,
         make_replica: MakeReplica | None = None,
         version: int = VERSION,
+        stamp: Callable[[], bytes] = date_stamp,
     ) -> None:
         """Open the replica in `store`; it takes part once `start` provides a transport.
 
@@ -138,9 +140,6 @@ class EngineRunner:
         self.archiving = Archiving(self)
         self.store_checks: StoreChecks | None = None  # the process sets them
         self._recorder: TraceRecorder | None = None  # records events for a tracing tool
-        stamp: Callable[[], bytes] = bytes
-        if version >= STAMPED_FORMAT:
-            from raycons.runtime.stamps import current_stamp as stamp
         self.engine: GroupEngine = open_engine(
             group=GROUP,
             store=store,

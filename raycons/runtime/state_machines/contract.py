@@ -18,16 +18,9 @@ import msgspec
 
 # The newest format of commands that this release can decode. A group writes the newest format that
 # all members can decode. `kv.formats` lists what each one added.
-VERSION = 8
-# The same for a group with a user's object. Other groups have no use for it, and stay readable for
-# the release before.
-OBJECT_VERSION = 10
+VERSION = 10
 STAMPED_FORMAT = 10  # the first in which entries have `runtime.stamps`
-
-
-def newest_version(*, has_object: bool) -> int:
-    """The newest format of commands for a group with or without a user's object."""
-    return OBJECT_VERSION if has_object else VERSION
+DATE_BYTES = 8  # of the date with which a stamp begins
 
 
 class Table(enum.IntEnum):
@@ -189,6 +182,13 @@ class Machine(Protocol):
 
     def note_held_leases(self, client: Client, data: bytes) -> None:
         """A connected client reports what it holds in all; b"": nothing, or it disconnected."""
+
+    def note_leader(self, term: int) -> None:
+        """This member has learned of the leader of a term, which may be itself."""
+
+    @property
+    def is_resuming(self) -> bool:
+        """Whether clients must wait, because the state may have what expired during a stop."""
 
     def leader_changed(self) -> None:
         """The group has a new leader. Precedes the first `keep_alive_command` of its term."""

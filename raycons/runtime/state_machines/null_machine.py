@@ -62,6 +62,11 @@ class NullMachine:
     def note_held_leases(self, client: Client, data: bytes) -> None:
         """See Machine: no client relies on this replica."""
 
+    def note_leader(self, term: int) -> None:
+        """See Machine."""
+
+    is_resuming = False
+
     def leader_changed(self) -> None:
         """See Machine."""
 

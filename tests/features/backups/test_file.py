@@ -9,7 +9,7 @@ import pytest
 
 from raycons.errors import BadArgument, StoreCorrupt, StoreFormatMismatch
 from raycons.features.backups.file import BackupHeader, BackupReader, BackupWriter, read_header
-from raycons.runtime.state_machines.contract import OBJECT_VERSION, VERSION
+from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.store.directory import FORMAT
 
 HEADER = BackupHeader(
@@ -128,6 +128,6 @@ def test_other_files_are_refused(tmp_path: Path) -> None:
         BackupReader(tmp_path / "notes")
     with pytest.raises(BadArgument, match="No such file"):
         BackupReader(tmp_path / "none")
-    newer = msgspec.structs.replace(HEADER, version=OBJECT_VERSION + 1)
+    newer = msgspec.structs.replace(HEADER, version=VERSION + 1)
     with pytest.raises(StoreFormatMismatch, match="newer version"):
         BackupReader(written(tmp_path / "newer", newer))

@@ -37,7 +37,7 @@ from raycons.runtime.member.protocol import GROUP
 from raycons.runtime.member.replay import Replay, in_pieces
 from raycons.runtime.member.storage import layout
 from raycons.runtime.member.storage.state_view import SnapshotInstaller, decode_chunk
-from raycons.runtime.state_machines.contract import VERSION, Table
+from raycons.runtime.state_machines.contract import VERSION, Table, with_stamp
 from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.kv.commands import Put
 from raycons.runtime.state_machines.sessions.commands import InternalCommand
@@ -57,7 +57,7 @@ PROTOCOLS = ("raft", "multipaxos")
 
 def put(index: int, key: bytes, term: int = 1, time_us: int = 0, value: bytes = b"v") -> Entry:
     command = encode(InternalCommand(Raw(encode([Put(key, value)]))))
-    return Entry(index, term, EntryKind.COMMAND, 0, VERSION, time_us, command)
+    return Entry(index, term, EntryKind.COMMAND, 0, VERSION, time_us, with_stamp(command, b""))
 
 
 def store_with(

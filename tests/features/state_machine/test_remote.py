@@ -9,7 +9,7 @@ import pytest
 from raycons.errors import BadArgument
 from raycons.features.state_machine.remote import RemoteClass, Steps
 from raycons.runtime.objects.versions import examination
-from raycons.runtime.state_machines.contract import OBJECT_VERSION
+from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.state_machines.kv.objects import Call, Query
 from tests.runtime.objects.group import Group
 
@@ -35,7 +35,7 @@ def upgraded() -> tuple[Group, RemoteClass]:
     drive(group, remote.look_up("put", 1))
     with pytest.raises(AttributeError):
         drive(group, remote.look_up("size", 1))
-    group.format = OBJECT_VERSION
+    group.format = VERSION
     return group, remote
 
 

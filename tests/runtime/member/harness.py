@@ -86,6 +86,11 @@ class RecordingMachine:
     def note_held_leases(self, client: int, data: bytes) -> None:
         pass
 
+    def note_leader(self, term: int) -> None:
+        pass
+
+    is_resuming = False
+
     def leader_changed(self) -> None:
         pass
 

@@ -22,6 +22,7 @@ from raycons.runtime.member.protocol import (
     StatusReply,
     Submit,
 )
+from raycons.runtime.member.serving.applier import command_of
 from raycons.runtime.member.serving.archiving import Archiving, Link
 
 from .harness import World
@@ -135,7 +136,8 @@ def test_the_archiver_reads_what_was_acknowledged_and_the_entry_before(is_leader
     whole = tail(world, member, 0)
     assert whole is not None
     one, two, three = whole.entries[-3:]
-    assert (one.data, three.data, three.index) == (b"one", b"three", whole.applied)
+    assert [command_of(each).data for each in (one, three)] == [b"one", b"three"]
+    assert three.index == whole.applied
     part = tail(world, member, one.index, 1)
     assert part is not None
     assert (part.previous, part.entries) == ((one.term, one.time_us), (two,))

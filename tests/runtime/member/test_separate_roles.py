@@ -17,7 +17,7 @@ from raycons.runtime.member.serving.requests import PendingRequests
 from raycons.runtime.member.serving.separate_roles import COMMAND_S, ProposerService, ReplicaService
 from tests.consensus.paxos.multipaxos.test_apart import Apart, founders
 
-UNUSED = SimpleNamespace(user_code=lambda: None)
+UNUSED = SimpleNamespace(user_code=lambda: None, is_resuming=False, applied=(1, 1))
 
 
 class Ports:
@@ -33,7 +33,7 @@ class Ports:
 
 def test_only_one_due_command_is_forwarded_at_a_time() -> None:
     ports, unused = Ports(), UNUSED
-    replica = SimpleNamespace(leader=1, configuration=Configuration((), 1))
+    replica = SimpleNamespace(term=1, term_start=0, leader=1, configuration=Configuration((), 1))
     service = ReplicaService(
         replica, unused, unused, unused, unused, ports, unused, MemberSettings(), random=Random(1)
     )
@@ -51,7 +51,7 @@ def test_only_one_due_command_is_forwarded_at_a_time() -> None:
 
 def test_a_lost_change_of_the_members_does_not_keep_leases_from_ending() -> None:
     ports, unused = Ports(), UNUSED
-    replica = SimpleNamespace(leader=1, configuration=Configuration((), 1))
+    replica = SimpleNamespace(term=1, term_start=0, leader=1, configuration=Configuration((), 1))
     service = ReplicaService(
         replica, unused, unused, unused, unused, ports, unused, MemberSettings(), random=Random(1)
     )
@@ -63,7 +63,7 @@ def test_a_lost_change_of_the_members_does_not_keep_leases_from_ending() -> None
 
 def test_a_command_that_is_too_long_for_the_log_is_not_passed_on() -> None:
     ports, unused, settings = Ports(), UNUSED, MemberSettings()
-    replica = SimpleNamespace(leader=1, configuration=Configuration((), 1))
+    replica = SimpleNamespace(term=1, term_start=0, leader=1, configuration=Configuration((), 1))
     service = ReplicaService(
         replica,
         unused,

@@ -14,7 +14,7 @@ from raycons.consensus.contract import Entry, EntryId, EntryKind
 from raycons.runtime.member.process import lifecycle
 from raycons.runtime.member.process.lifecycle import MemberProcess
 from raycons.runtime.member.protocol import GROUP
-from raycons.runtime.member.serving.applier import OutdatedRelease
+from raycons.runtime.member.serving.applier import OutdatedRelease, command_of
 from raycons.runtime.member.spec import MemberSpec, MemberState
 from raycons.runtime.member.storage.layout import bootstrap
 from raycons.runtime.state_machines.contract import VERSION
@@ -64,7 +64,8 @@ def test_the_next_format_is_written_once_the_last_member_knows_it() -> None:
     world.run(1.0)
     logs = [entries(world, id) for id in world.nodes]
     assert logs[0] == logs[1] == logs[2]
-    written = [(each.data, each.version) for each in logs[0] if each.kind == EntryKind.COMMAND]
+    commands = [command_of(each) for each in logs[0] if each.kind == EntryKind.COMMAND]
+    written = [(each.data, each.version) for each in commands]
     assert written == [(b"old", VERSION), (b"new", NEXT)]
     raised = [each for each in logs[0] if each.kind == EntryKind.CONFIGURATION]
     assert len(raised) == 1
@@ -87,7 +88,7 @@ def test_a_member_taken_back_to_an_older_release_does_not_open_until_it_is_newer
     world.open(3, store)
     world.submit(world.leader(), b"on")
     world.run(1.0)
-    assert entries(world, 3)[-1].data == b"on"
+    assert command_of(entries(world, 3)[-1]).data == b"on"
 
 
 def test_an_older_joiner_ends_with_the_reason_and_before_it_applies_anything() -> None:

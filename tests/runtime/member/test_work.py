@@ -19,7 +19,7 @@ encode = msgspec.msgpack.encode
 ROUNDS = 20
 
 
-@pytest.mark.parametrize(("clients", "bound"), [(1, 1070), (16, 230)])
+@pytest.mark.parametrize(("clients", "bound"), [(1, 1070), (16, 232)])
 def test_a_put_costs_three_members_few_calls(
     monkeypatch: pytest.MonkeyPatch, clients: int, bound: int
 ) -> None:

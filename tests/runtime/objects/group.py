@@ -10,7 +10,7 @@ from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
 from raycons.runtime.objects.process.host import Host
 from raycons.runtime.stamps import current_stamp
-from raycons.runtime.state_machines.contract import OBJECT_VERSION, STAMPED_FORMAT, Command
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT, VERSION, Command
 from raycons.runtime.state_machines.journal import JournalingMachine
 from raycons.runtime.state_machines.kv.formats import AnyOperation, AnyResults
 from raycons.runtime.state_machines.kv.objects import (
@@ -41,7 +41,7 @@ def call_of(method: str, *arguments: Any) -> Call:
 class Group:
     """The first member leads."""
 
-    def __init__(self, state_machine: Any, members: int = 2, format: int = OBJECT_VERSION) -> None:
+    def __init__(self, state_machine: Any, members: int = 2, format: int = VERSION) -> None:
         self.format = format
         self.stamp = current_stamp
         self.states = [DictState() for _ in range(members)]

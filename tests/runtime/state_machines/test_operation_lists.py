@@ -60,6 +60,7 @@ TRAITS = {
     "ExpireDue": "",
     "Claim": "shares named",
     "Release": "shares",
+    "RecordDate": "",
     "PutAttached": "adds touches fenced",
     "Increment": "adds shares fenced",
     "FencedWrite": "adds deletes touches",

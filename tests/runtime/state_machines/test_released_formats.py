@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from msgspec import inspect
 
-from raycons.runtime.state_machines.contract import OBJECT_VERSION
+from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.state_machines.kv.coordination import FencedWrite
 from raycons.runtime.state_machines.kv.formats import (
     ALL_OPERATIONS,
@@ -64,7 +64,7 @@ def test_clients_stop_checking_formats_only_when_the_group_has_every_operation()
 
 
 def test_every_format_has_a_decoder() -> None:
-    assert [*OPERATIONS] == [*range(1, OBJECT_VERSION + 1)]
+    assert [*OPERATIONS] == [*range(1, VERSION + 1)]
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from raycons.runtime.cluster.hosts import decode_settings
 from raycons.runtime.cluster.settings import ClusterSettings
 from raycons.runtime.member.replay import Replay
 from raycons.runtime.member.storage.layout import LogBase
-from raycons.runtime.state_machines.contract import OBJECT_VERSION
+from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.store.directory import FORMAT
 from raycons.runtime.store.failures import store_error
 from raycons.runtime.store.host import make_directory
@@ -52,11 +52,11 @@ class Scratch:
 
     async def begin(self, snapshot: Snapshot) -> None:
         """See Sink. Raises StoreFormatMismatch, StoreError."""
-        if snapshot.store_format != FORMAT or snapshot.commands > OBJECT_VERSION:
+        if snapshot.store_format != FORMAT or snapshot.commands > VERSION:
             raise StoreFormatMismatch(
                 "the archive was written by a newer version of raycons, with format "
                 f"{snapshot.store_format}.{snapshot.commands}; this one reads up to "
-                f"{FORMAT}.{OBJECT_VERSION}"
+                f"{FORMAT}.{VERSION}"
             )
         self.settings = decode_settings(snapshot.settings.encode())
         self.made_at, self.version = snapshot.made_at, snapshot.commands

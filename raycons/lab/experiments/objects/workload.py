@@ -25,7 +25,7 @@ from raycons.runtime.objects.code.bundles import MemberClasses, manifest_of
 from raycons.runtime.objects.code.definition import installation
 from raycons.runtime.objects.conditions import interface_of
 from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
-from raycons.runtime.state_machines.contract import OBJECT_VERSION
+from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv import objects
 from raycons.runtime.state_machines.kv.objects import CallOutcome, Status
@@ -54,7 +54,7 @@ class ObjectWorkload(Workload):
         super().__init__(clients, seed, *arguments, **options)
         self.install = installation(state_machine, seed=seed % 2**63)
         self.first_revision = 0  # the one that the installation has taken
-        self.installed = Record(0, 0, [self.install], OBJECT_VERSION)
+        self.installed = Record(0, 0, [self.install], VERSION)
         self._writing: set[str] = set()  # the queries that have changed the object
         self.waiting: dict[int, MethodCall] = {}  # the last attempts, by the id of their question
         self._waiting_counts: Counter[int] = Counter()  # by client

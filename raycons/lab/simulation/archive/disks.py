@@ -17,7 +17,7 @@ from raycons.runtime.member.replay import Replay, in_pieces
 from raycons.runtime.member.serving.archiving import Archiving, Link
 from raycons.runtime.member.storage.layout import LogBase
 from raycons.runtime.member.storage.state_view import Record
-from raycons.runtime.state_machines.contract import VERSION, Table
+from raycons.runtime.state_machines.contract import VERSION, Table, with_stamp
 from raycons.runtime.state_machines.kv.keys import PAIR
 from raycons.runtime.store.memory import MemoryStore
 
@@ -66,7 +66,7 @@ class SimulatedDisks:
 
     def commit(self, command: msgspec.Struct) -> bytes:
         """Commit a command of a session; returns the answer."""
-        data = msgspec.msgpack.encode(command)
+        data = with_stamp(msgspec.msgpack.encode(command), b"")
         return self._append(self._state.last.term, EntryKind.COMMAND, data)
 
     def compact(self) -> None:

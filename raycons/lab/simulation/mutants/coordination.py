@@ -180,7 +180,7 @@ def key_forgotten_with_its_item(patch: Patch) -> None:
 @mutant("a delay ends in replicated time", worlds.shared_queue)
 def delay_ended_early(patch: Patch) -> None:
     """The entry that ends one delay also ends those that are nearly over."""
-    patch.edit(QueueTable.fire_timers, "due(time_us,", "due(time_us + 200_000,")
+    patch.edit(QueueTable.fire_timers, "timers, time_us)", "timers, time_us + 200_000)")
 
 
 @mutant("a requeued item keeps its position within its priority", worlds.shared_queue)

@@ -31,7 +31,6 @@ from raycons.runtime.objects.process.host import Host
 from raycons.runtime.objects.running.lifecycle import READY
 from raycons.runtime.state_machines import journal
 from raycons.runtime.state_machines.contract import (
-    OBJECT_VERSION,
     Command,
     Machine,
     Notify,
@@ -76,7 +75,7 @@ def draw_object_scenario(seed: int) -> Scenario:
     return replace(
         drawn,
         sharing=None,
-        version=OBJECT_VERSION,
+        has_object=True,
         think_s=random.choice([0.05, 0.1, 0.2]),
         # A snapshot has the code, so it would take longer than the run in the smallest chunks.
         member=replace(

@@ -153,7 +153,12 @@ class MemberProcess:
         )
 
     def stamp(self) -> bytes:
-        """That of an entry. The members' dates differ by minutes, as their clocks do."""
+        """That of an entry. The members' dates differ by minutes, as their clocks do.
+
+        Other groups have no dates, so their stops don't count, as the models of expiry assume.
+        """
+        if not self._scenario.has_object:
+            return b""
         return make_stamp(round((FIRST_DATE_S + self.now) * 1e6), self._seeds.randbytes(SEED_BYTES))
 
     @cached_property

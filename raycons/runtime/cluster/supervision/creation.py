@@ -25,7 +25,7 @@ from raycons.runtime.cluster.supervision.initial_state import InitialState, load
 from raycons.runtime.cluster.supervision.placement import spread_replicas
 from raycons.runtime.member.spec import MemberInfo, MemberState
 from raycons.runtime.member.storage.layout import LogBase
-from raycons.runtime.state_machines.contract import STAMPED_FORMAT, newest_version
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT, VERSION
 from raycons.runtime.transport.contract import Address, PeerId
 
 log = logging.getLogger(__name__)
@@ -166,7 +166,7 @@ def initial_configuration(made: Sequence[MemberInfo], settings: ClusterSettings)
     return Configuration(
         peers=peers,
         next_id=len(peers) + 1,
-        version=newest_version(has_object=settings.state_machine),  # all founders have this release
+        version=VERSION,  # all founders have this release
         lease_s=settings.lease_s,
         window=settings.window,
         shape=renumbered(settings.quorums, [each.id for each in made if each.duty.accepts]),

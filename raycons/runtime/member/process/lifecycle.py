@@ -51,7 +51,8 @@ from raycons.runtime.member.storage.layout import (
     read_identity,
 )
 from raycons.runtime.member.storage.state_view import SnapshotInstaller
-from raycons.runtime.state_machines.contract import Machine, State, newest_version
+from raycons.runtime.stamps import current_stamp, date_stamp
+from raycons.runtime.state_machines.contract import Machine, State
 from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.sessions import SessionTable
 from raycons.runtime.store.contract import Space, Store
@@ -241,7 +242,7 @@ class MemberProcess:
             failed=self._failed,
             retired=self._retire_by_group,
             process_status=partial(member_status.process_status, self),
-            version=newest_version(has_object=spec.state_machine),
+            stamp=current_stamp if spec.state_machine else date_stamp,
         )
         self.shell = shell
         shell.store_checks = StoreChecks(self.local)

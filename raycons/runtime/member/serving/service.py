@@ -69,6 +69,7 @@ from raycons.runtime.state_machines.sessions.commands import SHARED_FORMAT
 from raycons.runtime.transport.contract import ClientId
 
 TAIL_BYTES = MIB  # of the log in one answer, which bounds the work of a turn
+RESUMING = "it is deleting the keys and items that expired while the cluster was stopped"
 
 _ReadyRead = tuple[Read, float, float]  # with the age of the state, and when it was ready
 
@@ -114,6 +115,8 @@ class ClientService:
         self.stamp: Callable[[], bytes] = bytes  # see `stamps`
         self.committed = 0, 0.0  # the time of the last committed entry, and when it was committed
         self._user_code = machine.user_code()
+        self._is_restarted = replica.term > 0
+        self._has_resumed = False  # see `_is_resuming`
         self._clients: set[ClientId] = set()
         self._addresses: Addresses = ()
         self._told_version = replica.configuration.version  # the newest version sent to clients
@@ -218,6 +221,8 @@ class ClientService:
 
     def serve_reads(self, now: float) -> None:
         """Answer the confirmed reads whose index is applied."""
+        if not self._has_resumed and self._is_resuming():
+            return
         for client, read, answer in self._requests.take_readable(self._state.applied[0]):
             if read.level == AWAITED:
                 self.watches.add(client, read, now)
@@ -280,16 +285,37 @@ class ClientService:
 
     def prepare_reads(self, now: float) -> None:
         """Prepare the answers of reads while other members confirm them."""
-        self._note_time(now)
-        self._requests.prepare_reads(self._state.applied[0], self._machine.query)
+        if self._has_resumed or not self._is_resuming():
+            self._note_time(now)
+            self._requests.prepare_reads(self._state.applied[0], self._machine.query)
 
     def _submit(self, client: ClientId, message: Submit, now: float) -> None:
         if not self._fits(client, message):
             return
-        if self.takes_commands():
-            self.command_pacer.submit(client, message, now)
-        else:
+        if not self.takes_commands():
             self._admit(client, message, now)
+        elif not self._has_resumed and (self._is_resuming() or self._is_replaying()):
+            self._requests.refuse(client, message.request, RefusalCode.UNAVAILABLE, 0, RESUMING)
+        else:
+            self.command_pacer.submit(client, message, now)
+
+    def _is_resuming(self) -> bool:
+        """See Machine. Once the state has reached the present term, it cannot begin to resume."""
+        if self._machine.is_resuming:
+            return True
+        replica = self._replica
+        self._has_resumed = bool(replica.leader) and self._state.applied[1] >= replica.term
+        return False
+
+    def _is_replaying(self) -> bool:
+        """Whether the first leader after a stop may not have applied all that expires yet."""
+        replica = self._replica
+        return (
+            self._state.applied[0] < replica.term_start
+            and self._is_restarted
+            and max(replica.leader_heard_at, self.led_until) == -NEVER
+            and bool(self.stamp())  # without dates, no stop counts
+        )
 
     def takes_commands(self) -> bool:
         """Whether this member takes commands from clients, and so paces and batches them."""
@@ -401,6 +427,9 @@ class ClientService:
         if message.level in (LOGGED, PROBED):
             text = f"there is no read level {message.level}"
             self._requests.refuse(client, message.request, RefusalCode.INVALID, 0, text)
+            return
+        if message.level == BOUNDED and not self._has_resumed and self._is_resuming():
+            self._requests.refuse(client, message.request, RefusalCode.UNAVAILABLE, 0, RESUMING)
             return
         if message.level == BOUNDED:
             self.bounded.handle_read(client, message, now)

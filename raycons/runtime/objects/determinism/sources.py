@@ -15,7 +15,8 @@ from hashlib import shake_256
 from types import FrameType, SimpleNamespace
 from typing import Any, NamedTuple, Protocol
 
-from raycons.runtime.stamps import DATE_BYTES, ZONE_AT, local_zone
+from raycons.runtime.stamps import ZONE_AT, local_zone
+from raycons.runtime.state_machines.contract import DATE_BYTES
 
 # After so many reads in one call, a function may be waiting for the clock, which then advances.
 MAX_STILL_READS = 10_000

@@ -36,8 +36,7 @@ from raycons.runtime.objects.running.timers import Timer, Timers
 from raycons.runtime.serialization.copies import NullFile
 from raycons.runtime.serialization.defaults import default_parameters
 from raycons.runtime.serialization.round_trip import innermost_failing
-from raycons.runtime.stamps import DATE_BYTES
-from raycons.runtime.state_machines.contract import STAMPED_FORMAT
+from raycons.runtime.state_machines.contract import DATE_BYTES, STAMPED_FORMAT
 from raycons.runtime.state_machines.journal import Record
 from raycons.runtime.state_machines.kv.objects import (
     BY_NAME,

@@ -17,6 +17,7 @@ deletion_size     how much a command would delete
 touched_size      how much an operation would read or copy
 leases            grants, renews and expires leases
 attachments       the keys that expire with a lease, or at a set time
+expiry_clock      counts the stops of the cluster, for keys and items that expire
 owners            the connected clients that hold leases
 checkpoints       entries that only record the time
 claims            claims on names, on which locks are built

@@ -7,6 +7,8 @@ The second table lists the keys of each lease, and the keys with their own time 
 these times. Setting or deleting a key removes its attachment. Since format 3 of commands, a change
 of the present value keeps it: an addition, or an append. An attachment also has the name of its
 lease, if that has one (`etcd.names`), because the keys of a lease may be deleted long after it.
+
+All times in this file are readings of the `expiry_clock`.
 """
 
 import struct
@@ -53,7 +55,7 @@ class Attachments:
         self.any = first is not None
 
     def attach(self, key: bytes, lease: int = 0, ends_us: int = 0, name: int = 0) -> None:
-        """Delete `key`, which has no attachment, when the lease ends or at a replicated time."""
+        """Delete `key`, which has no attachment, when the lease ends or at a set time."""
         attachment = _pack(lease, ends_us)
         named = name.to_bytes(8, signed=True) if name else b""
         self._state.put(_CURRENT, _ATTACHMENT + key, attachment + named)
@@ -92,7 +94,7 @@ class Attachments:
         return 0 if attachment is None else int(_unpack(attachment)[0])
 
     def lease_and_expiry(self, key: bytes) -> tuple[int, int]:
-        """The lease of `key`, and the replicated time at which it expires; 0: it has none."""
+        """The lease of `key`, and the time at which it expires; 0: it has none."""
         attachment = self._state.get(_CURRENT, _ATTACHMENT + key) if self.any else None
         return (0, 0) if attachment is None else _unpack(attachment)
 
@@ -117,7 +119,7 @@ class Attachments:
         return [*islice(self._keys(b"", _pack(2**64 - 1, 2**64 - 1)), at_most)]
 
     def next_expiry_us(self) -> int:
-        """The earliest replicated time after which a key has expired."""
+        """The earliest time after which a key has expired."""
         if not self.any:
             return NEVER_US
         rows = self._state.scan(_CURRENT, _INDEX + _pack(0, 1), _INDEX + _pack(1, 0))

@@ -6,7 +6,7 @@ other requests come between.
 
 import msgspec
 
-from raycons.runtime.state_machines.contract import OBJECT_VERSION, Command
+from raycons.runtime.state_machines.contract import VERSION, Command
 from raycons.runtime.state_machines.kv.commands import Failed, Txn
 from raycons.runtime.state_machines.kv.coordination import DeferredWrite, FencedWrite
 from raycons.runtime.state_machines.kv.formats import OPERATIONS, AnyOperations
@@ -64,7 +64,7 @@ class CommandDecoder:
         return validate_txn(self._settings, txn)
 
     def _decode(self, command: Command) -> AnyOperations:
-        decoder = self._operations[min(command.version, OBJECT_VERSION)]
+        decoder = self._operations[min(command.version, VERSION)]
         try:
             return decoder.decode(command.data)[:MAX_PER_STEP]
         except RecursionError:  # the session table has checked the depth, so the stack is small

@@ -20,7 +20,8 @@ its own.
     format 7    no new operation; MultiPaxos voids entries that a later leader has overtaken
     format 8    a user's object: `objects`
     format 9    only for such an object: its state refers to code by name, and `TryInstall`
-    format 10   likewise: entries have `stamps`, and copies that differ stop the object
+    format 10   entries have `stamps`; keys and items expire during stops: `expiry_clock`; copies
+                that differ stop the object
 
 The released formats list their operations by name. An operation or question that joins the union
 of its subject, such as `QueueOperation`, therefore belongs to the newest format.
@@ -86,6 +87,7 @@ from raycons.runtime.state_machines.kv.etcd.messages import (
     ProgressRequested,
     RequestProgress,
 )
+from raycons.runtime.state_machines.kv.expiry_clock import RecordDate
 from raycons.runtime.state_machines.kv.format3 import PushDeduplicated, ResumeClaim, TakeAnother
 from raycons.runtime.state_machines.kv.objects import (
     CallOutcome,
@@ -197,7 +199,7 @@ _Format5 = (
 )
 
 Coordination = _Format2 | _Format3 | EtcdOperation | RateLimitOperation | QueueOperation
-AnyOperation = Operation | Coordination | ObjectOperation
+AnyOperation = Operation | Coordination | ObjectOperation | RecordDate
 _Format2Result = (
     LeaseGranted | LeasesRenewed | Revoked | ClaimState | Incremented | Pushed | RetriedOrDiscarded
 )

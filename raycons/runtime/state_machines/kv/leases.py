@@ -91,6 +91,7 @@ class LeaseTable:
     ) -> None:
         self._versions = versions
         self._attachments: Attachments = versions.attachments
+        self.expiry_clock = queues.expiry_clock
         self._state = state
         self._settings = settings
         self._encode = msgspec.msgpack.Encoder().encode
@@ -212,7 +213,7 @@ class LeaseTable:
         overdue = self.claims.overdue(time_us)[:MAX_EXPIRED]
         self.forget_claims(overdue)
         self.claims.end(overdue, time_us, error=OVERDUE)
-        keys = self._attachments.expired_keys(time_us, _MAX_KEYS_EXPIRED)
+        keys = self._expired_keys(time_us)
         self._delete(keys)
         return Revoked(self._versions.revision, bool(over or overdue or keys))
 
@@ -256,7 +257,7 @@ class LeaseTable:
                 return tuple(operations)
             operations.append(end)
             size_bytes += deleted_bytes
-        for key in self._attachments.expired_keys(time_us, _MAX_KEYS_EXPIRED):
+        for key in self._expired_keys(time_us):
             pair = self._versions.get(key)
             if pair is None:
                 continue
@@ -267,6 +268,9 @@ class LeaseTable:
             operations.append(Txn((unchanged,), (Delete(key),), ()))
             size_bytes += deleted_bytes + _KEY_WEIGHT * len(key)
         return (ExpireDue(),)
+
+    def _expired_keys(self, time_us: int) -> list[bytes]:
+        return self._attachments.expired_keys(self.expiry_clock.read_us(time_us), _MAX_KEYS_EXPIRED)
 
     def _expired_leases(self, time_us: int) -> Iterator[tuple[RevokeLease, int]]:
         """The end of each lease of an `ExpireDue`, with an estimate of the bytes that it reads."""
@@ -287,9 +291,11 @@ class LeaseTable:
             # The stored bound may be too early, because renewals do not update it.
             ends = (lease.ends_us for lease in self._leases.values())
             self._first_end_us = min(ends, default=NEVER_US)
-        return min(
-            self._first_end_us, self.claims.next_expiry_us(), self._attachments.next_expiry_us()
-        )
+        return min(self._first_end_us, self.claims.next_expiry_us(), self.next_key_expiry_us())
+
+    def next_key_expiry_us(self) -> int:
+        """The earliest replicated time after which a key's time to live has ended."""
+        return self.expiry_clock.replicated_us(self._attachments.next_expiry_us())
 
     @property
     def any_expires(self) -> bool:

@@ -53,6 +53,7 @@ from raycons.runtime.state_machines.kv.coordination import (
     Release,
     RenewLeases,
     RetryOrDiscardAll,
+    Revoked,
     RevokeLease,
     Take,
     WriteWithTtl,
@@ -61,6 +62,7 @@ from raycons.runtime.state_machines.kv.decoding import MALFORMED, MAX_PER_STEP, 
 from raycons.runtime.state_machines.kv.etcd.messages import EtcdOperation, EtcdRange
 from raycons.runtime.state_machines.kv.etcd.operations import EtcdOperations
 from raycons.runtime.state_machines.kv.etcd.views import EtcdReads
+from raycons.runtime.state_machines.kv.expiry_clock import ExpiryClock, RecordDate
 from raycons.runtime.state_machines.kv.format3 import PushDeduplicated, ResumeClaim, TakeAnother
 from raycons.runtime.state_machines.kv.formats import (
     AnyOperation,
@@ -100,6 +102,9 @@ _MAX_APPLIED_BYTES = 1024 * 1024
 _QUEUE_OPERATIONS = frozenset(get_args(QueueOperation))
 OBJECT_OPERATIONS = frozenset(get_args(ObjectOperation))
 _SOON_US = 1_100_000  # more than the time between two calls of `due_command`
+# Clients wait at most this long for the deletion of what has expired during a stop, because a full
+# disk can prevent it.
+MAX_RESUMING_US = 5_000_000
 
 
 class KeyValueMachine:
@@ -120,7 +125,9 @@ class KeyValueMachine:
         self._may_delete = may_delete
         self._versions = MvccStore(state, self._settings.recent_bytes, self._settings.bucket_bytes)
         self._compaction = Compaction(self._versions, state, self._settings)
-        self._queues = QueueTable(state)
+        self._expiry_clock = ExpiryClock(state)
+        self._resumed_us: int | None = None  # the end of a stop, while `is_resuming`
+        self._queues = QueueTable(state, self._expiry_clock)
         self._leases = LeaseTable(self._versions, state, self._queues, self._settings)
         self._producers = ProducerOperations(self._queues, self._leases.claims, self._settings)
         self._claiming = ClaimOperations(self._versions, self._leases, self._queues, self._settings)
@@ -172,6 +179,7 @@ class KeyValueMachine:
         self._versions.load()
         self._views.load()
         self._compaction.load()
+        self._expiry_clock.load()
         self._queues.load()
         self._leases.load()
         self._schedule_table.load()
@@ -207,6 +215,7 @@ class KeyValueMachine:
         versions.attachments.outlast_changes = command.version >= 3
         versions.command_format = command.version
         versions.command_term = command.term
+        self._expiry_clock.begin_command(command)
         before = versions.revision
         # A fast path for the most frequent command, which has up to hundreds of puts.
         if self._are_valid_puts(operations):
@@ -311,6 +320,22 @@ class KeyValueMachine:
             leases = ()
         self._leases.owners.update(client, leases)
 
+    def note_leader(self, term: int) -> None:
+        """See Machine."""
+        self._expiry_clock.note_leader(term)
+
+    @property
+    def is_resuming(self) -> bool:
+        """See Machine."""
+        if (resumed_us := self._resumed_us) is not None:
+            first_us = min(
+                self._leases.next_key_expiry_us(), self._queues.next_expiry_us(resumed_us)
+            )
+            if first_us < resumed_us and self._leases.time_us < resumed_us + MAX_RESUMING_US:
+                return True
+            self._resumed_us = None
+        return self._expiry_clock.may_lag
+
     def leader_changed(self) -> None:
         """See Machine."""
         self._checkpoints.leader_changed()
@@ -328,12 +353,14 @@ class KeyValueMachine:
     def due_command(self, time_us: int) -> bytes | None:
         """See Machine: ends of leases, claims and keys, timers of items, compaction, sweeps."""
         self._statistics.looked_us = time_us
+        if (record := self._expiry_clock.due()) is not None:
+            return self._encoder.encode((record,))
         operations: tuple[AnyOperation, ...] = self._leases.due(time_us, self._may_delete)
         other = self._deferred_due() or self._rate_limits.due(time_us)
         if other is not None:
             operations += (other,)
         operations += self._compaction.due(time_us)  # all together, so that none starves
-        timer_us = self._queues.timers.next_us(time_us)
+        timer_us = self._queues.next_timer_us(time_us)
         is_quiet = self._checkpoints.is_due(self._leases.time_us, time_us)
         if timer_us <= time_us or (is_quiet and timer_us < NEVER_US):
             operations += (FireTimers(),)
@@ -348,12 +375,13 @@ class KeyValueMachine:
             self._versions.has_deferred_work
             or self._compaction.is_sweeping
             or bool(self._leases.claims.abandoned)
-            or self._queues.timers.earliest_us < self._leases.time_us + _SOON_US
+            or self._queues.earliest_timer_us < self._leases.time_us + _SOON_US
+            or self.is_resuming
         )
 
     def next_due_us(self, time_us: int) -> int | None:
         """See Machine: when a lease, a claim or a key ends, a lease is overdue, or a timer due."""
-        leases, timer_us = self._leases, self._queues.timers.next_us(time_us)
+        leases, timer_us = self._leases, self._queues.next_timer_us(time_us)
         end_us = min(leases.next_expiry_us(time_us), leases.first_overdue_us, timer_us)
         return None if end_us >= NEVER_US else end_us
 
@@ -408,6 +436,10 @@ class KeyValueMachine:
                 return self._leases.revoke(operation, time_us)
             case ExpireDue():
                 return self._leases.expire_due(time_us)
+            case RecordDate():
+                if is_stop := self._expiry_clock.record_date(operation):
+                    self._resumed_us = time_us
+                return Revoked(self._versions.revision, is_stop)
             case TakeAnother():
                 return self._claiming.take_another(operation, id, time_us)
             case ResumeClaim():

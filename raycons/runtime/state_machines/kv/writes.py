@@ -42,6 +42,7 @@ class WriteOperations:
     ) -> None:
         self._versions = versions
         self._leases = leases
+        self._deadline_us = leases.expiry_clock.deadline_us
         self._claiming = claiming
         self._settings = settings
 
@@ -74,7 +75,7 @@ class WriteOperations:
         attachments, key = self._versions.attachments, asked.operation.key
         failed = isinstance(done, Failed) or (isinstance(done, SwapDone) and not done.succeeded)
         if not failed and attachments.preserved(key) is None:
-            attachments.attach(key, ends_us=time_us + asked.ttl_us)
+            attachments.attach(key, ends_us=self._deadline_us(time_us, asked.ttl_us))
         return done
 
     def change(
@@ -102,7 +103,7 @@ class WriteOperations:
         key = asked.put.key
         done = self.put(key, asked.put.value)
         if isinstance(done, PutDone):
-            ends_us = time_us + asked.ttl_us if asked.ttl_us else 0
+            ends_us = self._deadline_us(time_us, asked.ttl_us) if asked.ttl_us else 0
             self._versions.attachments.attach(key, lease=asked.lease, ends_us=ends_us)
         return done
 

@@ -155,6 +155,15 @@ class SessionTable:
         """See Machine."""
         self._inner.note_held_leases(client, data)
 
+    def note_leader(self, term: int) -> None:
+        """See Machine."""
+        self._inner.note_leader(term)
+
+    @property
+    def is_resuming(self) -> bool:
+        """See Machine."""
+        return self._inner.is_resuming
+
     def leader_changed(self) -> None:
         """See Machine."""
         self._inner.leader_changed()

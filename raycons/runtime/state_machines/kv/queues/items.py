@@ -37,7 +37,7 @@ class StoredItem(msgspec.Struct, array_like=True, gc=False):
     key: bytes = b""
     priority: int = 0
     due_us: int = 0  # when it becomes free; 0: it is not delayed
-    expires_us: int = 0  # 0: never
+    expires_us: int = 0  # by the `expiry_clock` instead; 0: never
     keep_us: int = 0  # for how long its end is kept
     error: str = ""  # of its last attempt
     tick_us: int = 0  # the tick of a schedule that has put it

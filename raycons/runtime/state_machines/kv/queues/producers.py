@@ -83,7 +83,7 @@ class ProducerOperations:
             self._claims.grant_new_items(name, time_us)
             return Enqueued(first)
         due_us = time_us + terms.after_us if terms.after_us else 0
-        expires_us = time_us + terms.expires_us if terms.expires_us else 0
+        expires_us = terms.expires_us and queues.expiry_clock.deadline_us(time_us, terms.expires_us)
         known = []
         for position, value in enumerate(asked.values):
             item_id, key = first + position, keys[position] if keys else b""

@@ -18,8 +18,9 @@ import heapq
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
-from raycons.runtime.state_machines.contract import State, Table
+from raycons.runtime.state_machines.contract import STAMPED_FORMAT, State, Table
 from raycons.runtime.state_machines.kv.claim_records import StoredClaim
+from raycons.runtime.state_machines.kv.expiry_clock import ExpiryClock
 from raycons.runtime.state_machines.kv.queues.attempts import retry_delay_us
 from raycons.runtime.state_machines.kv.queues.idempotency_keys import IdempotencyKeys
 from raycons.runtime.state_machines.kv.queues.items import (
@@ -41,7 +42,11 @@ from raycons.runtime.state_machines.kv.queues.items import (
 from raycons.runtime.state_machines.kv.queues.messages import ItemState
 from raycons.runtime.state_machines.kv.queues.ready_items import ReadyItems, rank, ranked_key
 from raycons.runtime.state_machines.kv.queues.retries import QueueRetries
-from raycons.runtime.state_machines.kv.queues.timers import ItemTimers
+from raycons.runtime.state_machines.kv.queues.timers import (
+    BY_EXPIRY_CLOCK,
+    BY_REPLICATED_TIME,
+    ItemTimers,
+)
 
 _CURRENT = Table.CURRENT
 _UNUSED = QueueCounts()
@@ -74,13 +79,15 @@ class QueueTable:
     (`ClaimTable.grant_new_items`).
     """
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: State, expiry_clock: ExpiryClock) -> None:
         self._state = state
+        self.expiry_clock = expiry_clock
         self.command_format = 0  # of the present command
         self._free_us = 0  # the `StoredItem.free_us` of items that the present command frees
         self.items_done = 0  # since this process started
         self.retries = QueueRetries()
-        self.timers = ItemTimers(state)
+        self.timers = ItemTimers(state, BY_REPLICATED_TIME)
+        self._expiries = ItemTimers(state, BY_EXPIRY_CLOCK)
         self.settled: list[int] = []  # the ids of items that this command ended or dead-lettered
         self._known = IdempotencyKeys(state)
         self._queues: dict[bytes, _Queue] = {}
@@ -96,6 +103,7 @@ class QueueTable:
         self._queues, self._names, self._changed = {}, None, None
         self._known.load()
         self.timers.load()
+        self._expiries.load()
 
     def begin_command(self, version: int, time_us: int) -> None:
         """The next operations belong to a command of this format."""
@@ -166,6 +174,21 @@ class QueueTable:
     def released_us(self, name: bytes) -> int:
         """When a claim on an item of this queue last ended; 0: not since this process started."""
         return self._queue(name).released_us
+
+    @property
+    def earliest_timer_us(self) -> int:
+        """A replicated time before which no timer is due; it needs no scan."""
+        expiry_us = self.expiry_clock.replicated_us(self._expiries.earliest_us)
+        return min(self.timers.earliest_us, expiry_us)
+
+    def next_timer_us(self, time_us: int) -> int:
+        """As `ItemTimers.next_us`, for the timers of both tables."""
+        return min(self.timers.next_us(time_us), self.next_expiry_us(time_us))
+
+    def next_expiry_us(self, time_us: int) -> int:
+        """The same for the timers that count stops."""
+        clock = self.expiry_clock
+        return clock.replicated_us(self._expiries.next_us(clock.read_us(time_us)))
 
     def take_changed(self) -> set[bytes] | None:
         """The queues whose `sizes` may have changed since the last call; None: all."""
@@ -288,7 +311,7 @@ class QueueTable:
         while (item_id := queue.order.first()) is not None:
             item = self._read(queue, item_id)
             assert item is not None
-            if not 0 < item.expires_us <= time_us:
+            if not self._has_expired(item, time_us):
                 return item_id, item
             if not self._may_fire_timer():
                 return None  # its timer is due, so a `FireTimers` follows
@@ -379,14 +402,16 @@ class QueueTable:
     def fire_timers(self, time_us: int) -> list[bytes]:
         """Handle the first timers that are due; returns the name of the queue for each."""
         names = []
-        for due_us, name, item_id in self.timers.due(time_us, _MAX_TIMED - self._timed):
-            if not self._may_fire_timer():
-                break
-            self._timed += 1
-            if self.timers.is_set(due_us, name, item_id):  # not if the item has just expired
-                self.timers.clear(due_us, name, item_id)
-                self._fire_timer(self._queue(name), item_id, time_us)
-                names.append(name)
+        reading_us = self.expiry_clock.read_us(time_us)
+        for timers, now_us in (self.timers, time_us), (self._expiries, reading_us):
+            for due_us, name, item_id in timers.due(now_us, _MAX_TIMED - self._timed):
+                if not self._may_fire_timer():
+                    break
+                self._timed += 1
+                if timers.is_set(due_us, name, item_id):  # not if the item has just expired
+                    timers.clear(due_us, name, item_id)
+                    self._fire_timer(self._queue(name), item_id, time_us)
+                    names.append(name)
         return names
 
     def _fire_timer(self, queue: _Queue, item_id: int, time_us: int) -> None:
@@ -398,11 +423,14 @@ class QueueTable:
         if item_id in queue.taken:
             return  # if it returns, it gets another timer
         self._undo_insert(queue, item_id, item)
-        if 0 < item.expires_us <= time_us:
+        if self._has_expired(item, time_us):
             self._record_outcome(queue, item_id, item, ItemState.EXPIRED, time_us)
         else:
             item.due_us, item.free_us = 0, self._free_us
             self._insert(queue, item_id, item)
+
+    def _has_expired(self, item: StoredItem, time_us: int) -> bool:
+        return item.expires_us > 0 and item.expires_us <= self.expiry_clock.read_us(time_us)
 
     def _may_fire_timer(self) -> bool:
         return self._timed < _MAX_TIMED and self._timed_bytes < _MAX_TIMED_BYTES
@@ -415,7 +443,8 @@ class QueueTable:
         self._queues[name] = self._resized[name] = queue
         self._state.put(_CURRENT, _key(queue, item_id, item), item.encode())
         if item.expires_us:
-            self.timers.set(item.expires_us, name, item_id)
+            timers = self._expiries if self.command_format >= STAMPED_FORMAT else self.timers
+            timers.set(item.expires_us, name, item_id)
         if item.due_us:
             self.timers.set(item.due_us, name, item_id)
             queue.sizes.delayed += 1
@@ -432,7 +461,8 @@ class QueueTable:
         self._resized[name] = queue
         self._state.delete(_CURRENT, _key(queue, item_id, item))
         if item.expires_us:
-            self.timers.clear(item.expires_us, name, item_id)
+            self.timers.clear(item.expires_us, name, item_id)  # an earlier format may have set it
+            self._expiries.clear(item.expires_us, name, item_id)
         if item.due_us:
             self.timers.clear(item.due_us, name, item_id)
             queue.sizes.delayed -= 1

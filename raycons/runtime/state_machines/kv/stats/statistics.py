@@ -124,8 +124,9 @@ class Statistics:
     def _left_us(self, key: bytes) -> int | None:
         lease, ends_us = self._attachments.lease_and_expiry(key)
         if lease in self._leases:
-            ends_us = self._leases[lease].ends_us
-        return max(0, ends_us - self._now_us) if lease or ends_us else None
+            return max(0, self._leases[lease].ends_us - self._now_us)
+        now_us = self._leases.expiry_clock.read_us(self._now_us)
+        return max(0, ends_us - now_us) if lease or ends_us else None
 
     def _age_us(self, since_us: int) -> int:
         return max(0, self._now_us - since_us)
