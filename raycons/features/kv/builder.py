@@ -210,7 +210,7 @@ class OperationBuilder[V]:
         """Check the arguments, and build the queries for a range in pages of `page` entries."""
         page = check_whole_number("page", page, 1)
         query = self.range(prefix, start, end, page, keys_only, revision, descending)
-        return RangePager(query, skips_internal(query.key, query.end))
+        return RangePager(query, skips_internal(query.key, query.end, prefix))
 
     def watch_bounds(
         self, prefix: Key | None, key: Key | None, start: Key | None, end: Key | None

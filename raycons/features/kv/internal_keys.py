@@ -14,9 +14,12 @@ def is_internal(first: bytes, last: bytes) -> bool:
     return first.startswith(INTERNAL) and b"" < last <= AFTER_INTERNAL
 
 
-def skips_internal(first: bytes, last: bytes | None) -> bool:
-    """Whether a span has both internal keys and others. Without `last`, it is a single key."""
-    if last is None or is_internal(first, last):
+def skips_internal(first: bytes, last: bytes | None, prefix: object) -> bool:
+    """Whether to leave them out of a span. Without `last`, it is a single key.
+
+    Programs that copy a cluster pass keys as bytes, so their `prefix` is b"".
+    """
+    if last is None or is_internal(first, last) or (isinstance(prefix, bytes) and not prefix):
         return False
     return first < AFTER_INTERNAL and not b"" < last <= INTERNAL
 

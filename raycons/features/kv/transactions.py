@@ -176,7 +176,7 @@ class Steps[V]:
         All ranges of a transaction share this limit, so the last one may be empty.
         """
         asked = self._builder.range(prefix, start, end, limit, keys_only, 0, descending)
-        if not skips_internal(asked.key, asked.end):
+        if not skips_internal(asked.key, asked.end, prefix):
             return Step(asked)
         spans = around_internal(asked.key, asked.end or b"")[:: -1 if descending else 1]
         first, *others = (replace(asked, key=key, end=end) for key, end in spans)
