@@ -58,6 +58,7 @@ from raycons.runtime.cluster.ray_connection.connecting import (
     join_or_start_ray,
     join_ray,
 )
+from raycons.runtime.cluster.ray_connection.ray_client import refuse_extra_client
 from raycons.runtime.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
 from raycons.runtime.cluster.start_notice import StartNotice
 from raycons.runtime.forks import refuse_fork
@@ -188,9 +189,8 @@ async def start(
     machines = check_machines(machines)
     check_name(name)
     definition = parse_state_machine(state_machine, version)
-    loop = asyncio.get_running_loop()
     with StartNotice(name):
-        await loop.run_in_executor(None, join_or_start_ray, name, settings.path)
+        await _join_in_thread(join_or_start_ray, name, settings.path)
         return await start_cluster(
             name,
             settings,
@@ -221,7 +221,7 @@ async def restore(
     chosen = restore_overrides(name, replicas, storage, path)
     timeout, _ = check_start(timeout, None)
     machines = check_machines(machines)
-    await asyncio.get_running_loop().run_in_executor(None, join_or_start_ray)
+    await _join_in_thread(join_or_start_ray)
     restoring = restore_backup(
         file, name, chosen, machines=machines, timeout_s=timeout, progress=progress
     )
@@ -235,7 +235,7 @@ async def connect(
     refuse_fork("raycons.aio.connect")
     check_name(name)
     timeout, client = check_start(timeout, client)
-    await asyncio.get_running_loop().run_in_executor(None, join_ray, name)
+    await _join_in_thread(join_ray, name)
     return await connect_cluster(name, client, timeout_s=timeout)
 
 
@@ -253,7 +253,7 @@ async def stop(
     check_name(name)
     root, timeout = absolute_root(path), check_seconds("timeout", timeout)
     url = archive_to_destroy(archive, destroy=destroy)
-    if await asyncio.to_thread(stop_without_ray, name, destroy=destroy, path=root, archive=url):
+    if await _join_in_thread(stop_without_ray, name, destroy=destroy, path=root, archive=url):
         return
     await stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout, archive=url)
 
@@ -261,7 +261,7 @@ async def stop(
 async def clusters(*, timeout: float = 600.0) -> tuple[ClusterSummary, ...]:
     """List the clusters that are running or have data here; see `raycons.clusters`."""
     refuse_fork("raycons.aio.clusters")
-    return await list_with_timeout(timeout, with_ray=await asyncio.to_thread(try_join_ray))
+    return await list_with_timeout(timeout, with_ray=await _join_in_thread(try_join_ray))
 
 
 async def synod(
@@ -290,7 +290,7 @@ async def synod(
     )
     timeout = check_timeout(timeout)
     used = codec_named(codec)
-    await asyncio.get_running_loop().run_in_executor(None, join_or_start_ray)
+    await _join_in_thread(join_or_start_ray)
     return await start_synod(settings, used, timeout)
 
 
@@ -354,3 +354,8 @@ def transaction(
     from raycons.features.transactions.transaction import AsyncTransaction
 
     return AsyncTransaction(cluster, databases, timeout)
+
+
+async def _join_in_thread[**P, T](join: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
+    refuse_extra_client()  # only this thread sees the connection that the caller has chosen
+    return await asyncio.to_thread(join, *arguments, **named)

@@ -129,6 +129,9 @@ UNRECORDED = {
     "runtime/cluster/test_autoscaler.py::FIXED": "a program of a user's own",
     "features/api/test_green_threads.py::WORKERS": "a program of a user's own",
     "runtime/cluster/test_ipv6.py::PROGRAM": "a program of a user's own",
+    "runtime/cluster/test_ray_client.py::test_waiting_calls_raise_once_ray_client_gives_up": (
+        "a watch that never gets a change"
+    ),
     "cli/test_killed_programs.py::PROGRAM": "a program of a user's own",
     "features/api/test_pytest_plugin.py": "programs of a user's own",
     "runtime/system/test_macos.py::FORKS": "a program of a user's own",

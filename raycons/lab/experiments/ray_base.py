@@ -27,7 +27,6 @@ from raycons.consensus.quorum import Index, ReplicaId
 from raycons.errors import ClusterError, Unsupported
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.hosts import HostReservation
-from raycons.lab.bench.harness.ray_client import uses_ray_client
 from raycons.lab.bench.harness.reaper import Cancel, remove_after_driver
 from raycons.lab.bench.harness.scratch import store_root
 from raycons.lab.experiments.actor import Observation
@@ -55,6 +54,7 @@ from raycons.runtime.client.driver import MakeTransport
 from raycons.runtime.cluster.lifecycle import with_raycons
 from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
 from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
+from raycons.runtime.cluster.ray_connection.ray_client import uses_ray_client
 from raycons.runtime.exit_hooks import before_ray_ends
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.member.ray_support.lookup import call_in_thread

@@ -14,7 +14,6 @@ import ray
 from raycons.errors import ClusterError, Unavailable
 from raycons.lab.bench.availability.failover import Trial
 from raycons.lab.bench.availability.faults import FaultKind
-from raycons.lab.bench.harness.ray_client import uses_ray_client
 from raycons.lab.bench.suite.elections.clusters import PROBE_S
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.nodes import node_use, probe_actors
@@ -32,6 +31,7 @@ from raycons.lab.grids.probe import Probe
 from raycons.lab.nodes.host import client_operations
 from raycons.lab.nodes.inspection import announces, mentions, names_class
 from raycons.lab.nodes.node import Node
+from raycons.runtime.cluster.ray_connection.ray_client import uses_ray_client
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.runtime.user_code.fingerprint import fingerprint
 

@@ -16,6 +16,7 @@ from raycons.runtime.cluster.member_actors import PAUSE_S, ClusterSpec, cluster_
 from raycons.runtime.cluster.naming import running_members
 from raycons.runtime.cluster.ray_connection.addresses import is_head_down
 from raycons.runtime.cluster.ray_connection.private_ray import check_ray_alive, in_private_ray
+from raycons.runtime.cluster.ray_connection.ray_client import GAVE_UP, has_client_given_up
 from raycons.runtime.cluster.search_backoff import SearchBackoff, pause_s
 from raycons.runtime.cluster.settings import FRAME_MARGIN_BYTES
 from raycons.runtime.exit_hooks import is_ending
@@ -81,10 +82,12 @@ async def find_live_members(
     """The members of the cluster that answer now; for `rest_s` see `find_members`.
 
     Raises ClusterLost if the name belongs to another cluster by now, or if a cluster in memory has
-    no member left; Unreachable if it has ended with another program's Ray; Unavailable if no member
-    answers.
+    no member left; Unreachable if it has ended with another program's Ray, or if Ray Client has
+    given up; Unavailable if no member answers.
     """
     check_ray_alive()
+    if has_client_given_up():
+        raise Unreachable(GAVE_UP)
     silent = translate_ray_error(ConnectionError("its head is not responding"))
     if await call_in_thread(is_head_down):
         raise silent

@@ -8,7 +8,7 @@ import contextlib
 from collections.abc import Mapping
 from typing import Self
 
-from raycons.errors import ClusterNotFound, MembersMissing
+from raycons.errors import ClusterNotFound, MembersMissing, Unavailable
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.connection import find_live_members, open_client
@@ -41,10 +41,19 @@ class Connection:
         cluster_spec: ClusterSpec,
         settings: ClientSettings | None,
         found: Mapping[PeerId, FoundMember] | None = None,
+        *,
+        timeout_s: float = 0.0,
     ) -> Self:
-        """`found` are the members that answered just now; None: look for them."""
-        if found is None:
-            found = await find_live_members(cluster_spec, REST_S)
+        """`found` are the members that answered just now; None: look for them for `timeout_s`."""
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + timeout_s
+        while found is None:
+            try:
+                found = await find_live_members(cluster_spec, REST_S)
+            except Unavailable as error:
+                if type(error) is not Unavailable or clock() >= deadline:
+                    raise
+                await asyncio.sleep(PAUSE_S)
         return cls(cluster_spec, await open_client(cluster_spec, settings, found), found)
 
     async def __aenter__(self) -> Self:

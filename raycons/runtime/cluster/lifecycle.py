@@ -180,7 +180,7 @@ async def _start_and_open(
         await configure(supervisor, deadline - loop.time())
         if settings.path is None and settings.storage == "disk" and "RAYCONS_HOME" in os.environ:
             await _warn_of_other_root(name, supervisor)
-        connection = await Connection.open(cluster_spec, client)
+        connection = await Connection.open(cluster_spec, client, timeout_s=deadline - loop.time())
         try:
             await warn_of_shared_hosts(connection.cluster_spec, connection.client)
             await _emit_warnings(supervisor, connection.client)
@@ -214,7 +214,7 @@ async def restore(
     except ray.exceptions.RayError as error:
         what = "the supervisor died while restoring the cluster; restore it again"
         raise ClusterError(f"{what}: {error}") from error
-    return await Connection.open(cluster_spec, None)
+    return await Connection.open(cluster_spec, None, timeout_s=timeout_s)
 
 
 async def supervisor_with_hosts(

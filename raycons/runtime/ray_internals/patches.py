@@ -6,6 +6,7 @@ A patch reads all names that it needs before it changes anything, so it applies 
 import ctypes
 import sys
 from collections.abc import Callable
+from concurrent.futures import InvalidStateError
 from contextlib import ExitStack
 from types import TracebackType
 from typing import Any
@@ -71,6 +72,47 @@ def guard_locks() -> None:
     for owner in owners:
         if not isinstance(owner.lock, thread_locks.Lock):
             owner.lock = thread_locks.Lock(owner.lock)  # the same lock, which a thread may hold now
+
+
+@optional()
+def ignore_late_replies() -> None:
+    """Let Ray Client drop the reply for a cancelled future, as a driver does.
+
+    Otherwise it logs a traceback, or, when its connection ends, never fails the remaining calls.
+    """
+    from ray.util.client.common import ClientObjectRef
+
+    register = ClientObjectRef._on_completed
+
+    def on_completed(reference: Any, callback: Callable[[Any], None]) -> None:
+        def deliver(reply: Any) -> None:
+            try:
+                callback(reply)
+            except InvalidStateError:
+                return
+
+        register(reference, deliver)
+
+    ClientObjectRef._on_completed = on_completed  # type: ignore[method-assign,assignment]
+
+
+@optional()
+def await_named_actors(namespace: str) -> None:
+    """Make `get_if_exists` safe from races in this namespace, also through Ray Client.
+
+    Ray Client reports a taken name only when the handle is used, too late for that option.
+    """
+    from ray import actor
+
+    convert = actor.client_mode_convert_actor  # type: ignore[attr-defined]
+
+    def create(*arguments: Any, **options: Any) -> Any:
+        handle = convert(*arguments, **options)
+        if options.get("namespace") == namespace:
+            hash(handle)  # waits for the actor's id
+        return handle
+
+    vars(actor)["client_mode_convert_actor"] = create
 
 
 @optional()

@@ -1,12 +1,13 @@
 """This process's connection to Ray, and its settings. With Ray Client, a process has no node."""
 
+import inspect
 import json
 import os
+from typing import Any
 
 from raycons.runtime.ray_internals.guards import optional, required
 
 TASK_LOGGER = "ray._raylet"  # logs the exceptions of actors' constructors
-CLIENT_LOGGER = "ray.util.client.dataclient"
 WORKER_MODULE = "ray._private.worker"  # defines `ray.get`, and the handler for SIGTERM
 
 
@@ -38,12 +39,28 @@ def ray_connection_id() -> bytes:
         return b""  # another thread is joining or leaving Ray
 
 
-@required
+@optional()
 def client_connection() -> object:
-    """Identifies this process's connection through Ray Client."""
+    """Identifies this process's connection through Ray Client; None without one."""
     from ray.util.client import ray
 
-    return ray.get_context().client_worker
+    # For a missing attribute, these objects would raise a plain Exception, which no guard catches.
+    return inspect.getattr_static(type(ray).get_context(ray), "client_worker")
+
+
+@optional(False)
+def is_client_broken(connection: Any) -> bool:
+    """Whether an error has ended a `client_connection` for good."""
+    return connection.data_client._last_exception is not None
+
+
+@optional(False)
+def uses_extra_client() -> bool:
+    """Whether this thread has chosen a connection with `allow_multiple`, or there is no other."""
+    from ray.util.client import num_connected_contexts, ray
+
+    has_only_extra = num_connected_contexts() and client_connection() is None
+    return bool(has_only_extra or not type(ray).is_default(ray))
 
 
 @required

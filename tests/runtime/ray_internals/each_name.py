@@ -86,6 +86,7 @@ def callers(name: str) -> dict[Any, Callable[[], object]]:
     task, kind = ray.remote(max_calls=1)(lambda: None), ray.remote(Model)
     node = mock.create_autospec(Node, instance=True)
     node.all_processes = {"raylet": [mock.Mock(["process"])]}
+    connection = mock.Mock(["data_client"], data_client=mock.Mock(["_last_exception"]))
     upload = {"runtime_env": {"working_dir": "gcs://lost.zip"}}
     return {
         gcs.actor_name: lambda: deadlock_detector._host_with(id),
@@ -114,6 +115,7 @@ def callers(name: str) -> dict[Any, Callable[[], object]]:
         objects.unwrap_actor_class: lambda: without_remote(kind),
         objects.unwrap_options: lambda: [without_remote(it.options()) for it in (task, kind)],
         objects.unwrap_task: lambda: without_remote(task),
+        patches.await_named_actors: lambda: patches.await_named_actors("unused"),
         patches.filter_notices: join_again,
         patches.leave_process_group: leave_process_group,
         patches.set_command_line: join_again,
@@ -124,6 +126,7 @@ def callers(name: str) -> dict[Any, Callable[[], object]]:
         patches.skip_sigterm_handler: join_again,
         process.client_connection: ask_ray_client,
         process.head_address: addresses.is_head_down,
+        process.is_client_broken: lambda: process.is_client_broken(connection),
         process.log_directory: lambda: (ray_log_directory(), nodes.find_autoscaler()),
         process.raylet_socket: addresses.is_node_gone,
         process.reload_worker_settings: fail_broken_calls_at_once,

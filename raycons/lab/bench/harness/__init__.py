@@ -13,7 +13,6 @@ connections        gives clients their own connections
 clocks             aligns the clocks of hosts
 costs              messages and CPU time per commit
 job_files          keeps the files that a Ray job saves, for download
-ray_client         supports a driver that connects through Ray Client
 store_folders      a temporary folder on the data disk of each node
 client_processes   clients in other processes
 """

@@ -10,7 +10,6 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from raycons.errors import RayconsError
-from raycons.lab.bench.harness.ray_client import uses_ray_client
 from raycons.lab.bench.harness.scratch import (
     PREFIX,
     SUFFIX,
@@ -20,6 +19,7 @@ from raycons.lab.bench.harness.scratch import (
     store_root,
 )
 from raycons.runtime.cluster.hosts import on_every_node
+from raycons.runtime.cluster.ray_connection.ray_client import uses_ray_client
 from raycons.runtime.member.ray_support.lookup import started_ray_here
 from raycons.runtime.store.permissions import DIRECTORY
 

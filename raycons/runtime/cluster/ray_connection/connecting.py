@@ -21,6 +21,12 @@ from raycons.runtime.cluster.ray_connection.addresses import (
 )
 from raycons.runtime.cluster.ray_connection.heads import is_responsive, joined_head, wait_for_exit
 from raycons.runtime.cluster.ray_connection.private_ray import note_private_ray
+from raycons.runtime.cluster.ray_connection.ray_client import (
+    GAVE_UP,
+    has_client_given_up,
+    prepare_client,
+    refuse_extra_client,
+)
 from raycons.runtime.cluster.ray_connection.sigterm import (
     handle_sigterm_by_default,
     native_handler_restored,
@@ -143,6 +149,7 @@ def join_or_start_ray(name: str = "", path: str | None = None) -> None:
 def _prepare_process() -> None:
     """Let this program survive Ctrl-C inside Ray, and exit as usual while the head is down."""
     patches.guard_locks()
+    prepare_client()
     keep_excepthook_from_waiting()
     before_ray_ends(_exit_if_head_down)
 
@@ -178,10 +185,16 @@ def shutdown_unused_ray() -> None:
 def _is_connected() -> bool:
     """Whether this process has a Ray. It leaves one that it joined by itself and that has ended.
 
-    Raises ClusterError if it cannot leave, or if an earlier join still hangs.
+    Raises ClusterError if it cannot leave, if an earlier join still hangs, or if the program's own
+    connection through Ray Client is unusable.
     """
     import ray
 
+    refuse_extra_client()
+    if has_client_given_up():
+        if "://" not in os.environ.get("RAY_ADDRESS", ""):  # a local Ray would lack the data
+            raise ClusterError(GAVE_UP)
+        ray.shutdown()  # Ray refuses a new connection while it has the broken one
     if _is_joining():
         _await_join()
     if _joined and _joined == ray_connection_id() and is_node_gone():

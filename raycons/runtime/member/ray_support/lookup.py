@@ -52,7 +52,9 @@ def actor_named(name: str) -> Any:
 
     _check_connected()
     try:
-        return ray.get_actor(name, namespace=NAMESPACE)
+        actor = ray.get_actor(name, namespace=NAMESPACE)
+        dir(actor)  # Ray Client runs a task to list the methods, which must not block an event loop
+        return actor
     except ValueError:
         return None
     except (ray.exceptions.RayError, ConnectionError) as error:

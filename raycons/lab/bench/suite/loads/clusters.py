@@ -16,7 +16,6 @@ from raycons.aio import AsyncCluster
 from raycons.config import KIB, WITH_A_LOG
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.arena import Shape
-from raycons.lab.bench.harness.ray_client import ignore_late_replies, uses_ray_client
 from raycons.lab.bench.suite.failures import failure_reason
 from raycons.lab.bench.suite.leaders import current_leader, place_leader
 from raycons.lab.bench.suite.loads.cases import LoadCase
@@ -28,6 +27,7 @@ from raycons.lab.bench.suite.runner import Measurement
 from raycons.lab.bench.suite.setups import ClusterCase, Setup
 from raycons.lab.bench.suite.survey import NodeSurvey
 from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
+from raycons.runtime.cluster.ray_connection.ray_client import uses_ray_client
 
 # From this size of values on, old revisions are dropped after each round: a cluster keeps the last
 # 100,000 by default, which would be gigabytes.
@@ -64,8 +64,6 @@ class LoadRunner:
     async def __aenter__(self) -> Self:
         """Join Ray. Raises ClusterError if Ray does not answer or refuses this process."""
         await asyncio.get_running_loop().run_in_executor(None, join_or_start_ray)
-        if uses_ray_client():
-            ignore_late_replies()
         return self
 
     async def __aexit__(
