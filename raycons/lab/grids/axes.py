@@ -111,14 +111,17 @@ def integer(least: int, most: float = math.inf) -> Parse:
 
 
 def _as_lists(value: Any, *, keep_labels: bool) -> Any:
-    if keep_labels and hasattr(value, "columns"):
+    if keep_labels and (hasattr(value, "columns") or hasattr(value, "coords")):
         return value
     if hasattr(value, "to_numpy"):  # iterating over a DataFrame yields its column names
         value = value.to_numpy()
     if hasattr(value, "tolist"):
         value = value.tolist()
     if isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping):
-        return [_as_lists(one, keep_labels=keep_labels) for one in value]
+        return [
+            one if keep_labels and hasattr(one, "keys") else _as_lists(one, keep_labels=keep_labels)
+            for one in value
+        ]
     return value
 
 

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import BadArgument
 from raycons.runtime.member.monitoring.trace_recorder import member_label
+from raycons.util.formatting import brief
 from raycons.util.numeric import real_number
 
 Link = tuple[ReplicaId, ReplicaId]  # sender, receiver
@@ -107,7 +108,12 @@ def _read_table(table: Any) -> tuple[list[Any], list[list[Any]]]:
             )
         if hasattr(table, "columns"):
             return _read_frame(table)
-        rows = _square([[*map(_read_cell, row)] for row in getattr(table, "values", table)])
+        if hasattr(table, "coords"):  # of xarray
+            return _read_frame(table.to_pandas())
+        given = [*getattr(table, "values", table)]
+        if any(hasattr(row, "keys") for row in given):
+            raise BadArgument("the rows of rtt_ms have labels: pass a DataFrame of them")
+        rows = _square([[*map(_read_cell, row)] for row in given])
     except BadArgument:
         raise
     except TypeError, ValueError, AttributeError:
@@ -119,7 +125,9 @@ def _read_table(table: Any) -> tuple[list[Any], list[list[Any]]]:
 
 
 def _read_frame(frame: Any) -> tuple[list[Any], list[list[Any]]]:
-    index, columns = list(frame.index), list(frame.columns)
+    index, columns = _read_axis(frame.index), _read_axis(frame.columns)
+    if all(str(label).isdecimal() for label in (*index, *columns)):  # a file has them as text
+        index, columns = [*map(int, index)], [*map(int, columns)]
     values = frame.astype(object).where(frame.notna(), None).to_numpy().tolist()
     rows = [[*map(_read_cell, row)] for row in values]
     are_unique = len({*index}) + len({*columns}) == len(index) + len(columns)
@@ -129,13 +137,44 @@ def _read_frame(frame: Any) -> tuple[list[Any], list[list[Any]]]:
     is_restyled = len(index) == len(columns) and {*index}.isdisjoint(columns)
     if share_names and is_restyled and shared == in_place:  # "Ohio, New York" for "ohio, nyc"
         columns = index
-    if are_unique and (share_names or {*index} == {*columns}):
+    has_own_labels = [*range(len(index))] not in (index, columns)
+    is_in_order = _has_diagonal(rows, exact=has_own_labels)
+    can_align = share_names or {*index} == {*columns}
+    # Numbers also match by chance. The table of a single pair has no label on both sides.
+    if are_unique and (can_align or (not is_in_order and (shared or frame.size == 1))):
         return _align(
             {(a, b): rows[i][j] for i, a in enumerate(index) for j, b in enumerate(columns)}
         )
-    if share_names and index != columns:
-        raise ValueError("repeated labels cannot be aligned")
+    if index != columns and (share_names or not is_in_order):
+        raise BadArgument(
+            f"rtt_ms has the rows {brief(index)}, but the columns {brief(columns)}: give each "
+            "member one label, and use it for both"
+        )
     return index if any(isinstance(label, str) for label in index) else columns, _square(rows)
+
+
+def _read_axis(axis: Any) -> list[Any]:
+    """The labels, without a level that only names the values, such as `unstack` leaves."""
+    levels = [axis.get_level_values(number) for number in range(axis.nlevels)]
+    varying = [level for level in levels if level.nunique() > 1] or levels[-1:]
+    if len(varying) > 1:
+        raise BadArgument(
+            f"rtt_ms has labels such as {axis[0]!r}: select one value for each pair of members, "
+            'as in table["rtt"].unstack()'
+        )
+    return list(varying[0])
+
+
+def _has_diagonal(rows: list[list[Any]], *, exact: bool) -> bool:
+    """Whether the cells show that rows and columns have the same order.
+
+    Each member must be nearest to itself; with `exact`, at a distance of zero or a blank.
+    """
+    cells = [[real_number(cell) or 0 for cell in row] for row in rows]
+    return all(
+        len(row) == len(cells) and row[i] <= (0 if exact or len(row) == 1 else min(row))
+        for i, row in enumerate(cells)
+    )
 
 
 def _read_cell(cell: Any) -> Any:

@@ -1,6 +1,7 @@
 """Tables of round trips, loads, disks and membership, where virtual time gives exact numbers."""
 
 import io
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -9,7 +10,7 @@ import pytest
 
 import raycons
 from raycons.lab import Experiment
-from raycons.lab.variants.links import one_way_delays, table_size
+from raycons.lab.variants.links import one_way_delays, table_labels, table_size
 
 from .variants import CommitsAlone
 
@@ -24,6 +25,11 @@ def from_csv(*lines: str) -> pd.DataFrame:
 
 
 MEASURED = TABLE + 1.5 * np.eye(3)  # as `ping` reports it
+PINGS = pd.DataFrame(
+    [("ohio", "paris", 20), ("ohio", "tokyo", 60), ("paris", "tokyo", 80)],
+    columns=["source", "target", "rtt"],
+).groupby(["source", "target"])
+UNSTACKED = PINGS.mean().unstack()
 
 
 def measure(x: Experiment, seconds: float = 0.6) -> pd.DataFrame:
@@ -61,6 +67,14 @@ def measure(x: Experiment, seconds: float = 0.6) -> pd.DataFrame:
         from_csv(",ohio,paris,tokyo", "ohio,x,20,60", "paris,-,x,80", "tokyo,-,-,x"),
         [["-"], [20, "-"], [60, 80, "-"]],
         {"ann": {"bob": 20, "max": 60}, "bob": {"max": 80}},
+        UNSTACKED,
+        PINGS.mean().unstack("source").T,
+        PINGS.agg(["mean"]).unstack(),
+        pd.DataFrame(MATRIX).iloc[:2, 1:],
+        pd.DataFrame(MATRIX, columns=[1, 2, 3]) + 0.5 * np.eye(3),
+        from_csv("source,2,3", "1,20,60", "2,,80"),
+        from_csv(",3,1,2", "1,60,0,20", "2,80,20,0", "3,0,60,80"),
+        SimpleNamespace(coords={}, values=np.ones((3, 3)), to_pandas=lambda: TABLE[SITES[::-1]]),
     ],
 )
 def test_every_form_of_a_table_means_the_same(table: Any) -> None:
@@ -87,6 +101,7 @@ def test_a_table_sets_the_members_and_their_labels() -> None:
     x = Experiment(rtt_ms={"ohio": {"paris": 20}})
     assert x.placement().label.tolist() == ["ohio", "paris"]
     assert "paris" in x._picture().svg
+    assert table_labels(UNSTACKED.iloc[:1, :1]) == {1: "ohio", 2: "paris"}
 
 
 @pytest.mark.parametrize(
@@ -98,6 +113,12 @@ def test_a_table_sets_the_members_and_their_labels() -> None:
         ({"rtt_ms": MEASURED.assign(Summe=MEASURED.sum(axis=1).round())}, "'Summe' is the sum"),
         ({"rtt_ms": from_csv(",a,b", "a,-,20", "b,2O,-")}, r"\['b'\]\['a'\]='2O'"),
         ({"rtt_ms": {"a": {"b": 1, "c": 2}}}, "between 'b' and 'c'"),
+        ({"rtt_ms": PINGS.agg(["min", "max"]).unstack()}, "one value for each pair"),
+        ({"rtt_ms": PINGS.mean()}, "one value for each pair"),
+        ({"rtt_ms": TABLE[SITES[::-1]].add_prefix("to ")}, "each member one label"),
+        ({"rtt_ms": TABLE[SITES[::-1]].reset_index(drop=True)}, "each member one label"),
+        ({"rtt_ms": UNSTACKED.rtt.add_prefix("to ")}, "each member one label"),
+        ({"rtt_ms": [TABLE[site][::-1] for site in SITES]}, "rows of rtt_ms have labels"),
         ({"rtt_ms": [[20], [60, 80]]}, "zeros on its diagonal"),
         ({"clients": ["m4"]}, "list of members"),
         ({"clients": ["m1", "m2"], "connections": 1}, "cannot share"),
