@@ -35,13 +35,16 @@ BUDGET_FACTOR = 4  # the factor by which a search may run longer after each inte
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The result of a check."""
+    """The result of a check. It is true if the history has operations, and is linearizable."""
 
     answer: Answer
     operations: int
     objects: int  # keys, if the model treats keys separately
     undecided: int  # objects that were not decided in time
     violation: Violation | None  # if not linearizable
+
+    def __bool__(self) -> bool:
+        return self.answer == "linearizable" and self.operations > 0
 
 
 def check(

@@ -94,10 +94,9 @@ def test_a_node_that_was_measured_correctly_is_still_judged(released: Path, tmp_
     assert report.regressions() == []
 
 
-@pytest.mark.filterwarnings("always::UserWarning")
-def test_a_corrected_measure_warns_instead_of_failing_a_build(
+def test_a_corrected_measure_does_not_pass_a_build_unchecked(
     released: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     before, after = released / "leaderless", measure("leaderless", tmp_path)
-    assert main.run(["report", str(after.path), f"--against={before}", "--fail-if-worse"]) == 0
-    assert "1 of 1 main metrics were not judged" in " ".join(capsys.readouterr().err.split())
+    assert main.run(["report", str(after.path), f"--against={before}", "--fail-if-worse"]) == 2
+    assert "1 of 1 main metrics cannot be judged" in " ".join(capsys.readouterr().err.split())

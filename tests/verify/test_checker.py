@@ -331,3 +331,11 @@ def test_a_violation_elsewhere_outweighs_what_is_undecided() -> None:
 
 def test_nothing_is_linearizable() -> None:
     assert answer([]) == YES
+
+
+def test_a_verdict_is_true_only_for_a_history_that_was_checked_and_held() -> None:
+    put = Operation(0, "put", "key", 0, 10, "1")
+    assert check([put, Operation(1, "get", "key", 20, 30, out="1")])
+    assert not check([put, Operation(1, "get", "key", 20, 30, out="2")])
+    assert not check([put], timeout=0)
+    assert not check([])

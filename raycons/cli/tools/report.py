@@ -46,7 +46,8 @@ class ReportFiles(msgspec.Struct, frozen=True):
     "--tolerance",
     type=click.FloatRange(min=0),
     metavar="PERCENT",
-    help=f"How much worse a metric may get with --fail-if-worse.  [default: {TOLERANCE_PERCENT:g}]",
+    help="How much worse a metric may get with --fail-if-worse.  "
+    f"[default: {TOLERANCE_PERCENT:g}, or 0 in a simulation]",
 )
 @click.option(
     "--out",
@@ -88,7 +89,6 @@ def command(
         )
     for problem in (*written.problems, *written.violations):
         note(problem)
-    tolerance = TOLERANCE_PERCENT if tolerance is None else tolerance
     worse = written.regressions(tolerance) if fail_if_worse else None
     report = ReportFiles(str(written.page), str(written.summary), written.changes, worse)
     emit(report, form, lambda: "\n".join(_lines(report)))

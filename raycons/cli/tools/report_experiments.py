@@ -10,6 +10,7 @@ from raycons.errors import BadArgument
 from raycons.lab.bench.suite.records import SUITE, Violation
 from raycons.lab.experiments.experiment import Experiment, load_experiment
 from raycons.lab.experiments.saved import SUFFIX
+from raycons.lab.experiments.verdict import INCONCLUSIVE
 from raycons.lab.report.elements.formatting import heading, split_unit
 from raycons.lab.report.elements.parts import ExperimentReport, Picture, Section, Table
 from raycons.util.formatting import format_duration, format_number
@@ -41,7 +42,7 @@ def read_experiments(files: Sequence[Path]) -> ExperimentReport:
         try:
             verdict = x.check()
             words = [verdict.explanation, *(f"Remark: {remark}" for remark in verdict.remarks)]
-            if verdict.invariant is not None:
+            if verdict.invariant is not None and verdict.invariant != INCONCLUSIVE:
                 title += f" ({Violation(verdict.invariant, verdict.explanation).label})"
                 report.violations.append(f"{title}: {verdict.explanation.splitlines()[0]}")
         except TimeoutError:

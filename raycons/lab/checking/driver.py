@@ -68,7 +68,7 @@ def check(
     Raises:
         Unavailable: no cluster became available, so nothing could be checked.
         NodeError: a `Node` used its interface incorrectly or caused a storm of messages, or a
-            predicate raised an exception other than AssertionError.
+            predicate returned no truth value or raised an exception other than AssertionError.
     """
     first_seed = check_count("first_seed", first_seed)
     parallel = check_count("parallel", parallel, least=1)

@@ -33,7 +33,7 @@ class CheckResult:
     flaws: list[str] = field(default_factory=list)
     """Other reasons not to pass, such as disjoint quorums, or running out of timer calls."""
     idle: int = 0
-    """The number of runs in which a `Node` answered and decided nothing. Not all may be idle."""
+    """The number of runs that checked nothing, for example without a reply. Not all may be idle."""
     model: str = ""
     """The faults that a `Node` was checked against, in plain words."""
     strict: bool = False

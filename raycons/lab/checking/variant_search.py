@@ -23,6 +23,7 @@ from raycons.lab.checking.scripts import MIXES, SIZES, Mix, Script
 from raycons.lab.experiments.contract import ImpossibleStep
 from raycons.lab.experiments.experiment import Experiment
 from raycons.lab.experiments.spec import experiment_spec
+from raycons.lab.experiments.verdict import INCONCLUSIVE, Verdict
 from raycons.lab.variants.rules import Rules, overrides, public_methods
 from raycons.util.numeric import real_number
 
@@ -88,9 +89,12 @@ class VariantSearch:
         exercised = {**self._exercised(trial.experiment), **calls}
         run = Run(exercised, recovered=script.has_recovered, flaw=flaw)
         try:
-            return run._replace(violation=trial.counterexample(self.protocol))
+            verdict = trial.experiment.check()
         except TimeoutError:
             return run._replace(decided=False)
+        if verdict.invariant == INCONCLUSIVE:
+            return run._replace(idle=True, remarks={INCONCLUSIVE: verdict.explanation})
+        return run._replace(violation=trial.counterexample(verdict, self.protocol))
 
     def reproduces(self, found: ExperimentCounterexample) -> bool:
         """See Search."""
@@ -121,7 +125,7 @@ class VariantSearch:
         try:
             trial = _Trial(self.protocol, found._options)
             trial.execute(steps)
-            again = trial.counterexample(self.protocol)
+            again = trial.counterexample(trial.experiment.check(), self.protocol)
         except TimeoutError, _TransferFailed:
             return None
         return again if again and again.invariant == found.invariant else None
@@ -201,9 +205,11 @@ class _Trial:
             if (experiment.now, len(experiment._faults)) != before:
                 self._steps.append(step)
 
-    def counterexample(self, protocol: str | type[Rules]) -> ExperimentCounterexample | None:
-        """None if the run was safe. Raises TimeoutError if the checker cannot decide."""
-        verdict, options = self.experiment.check(), self._options
+    def counterexample(
+        self, verdict: Verdict, protocol: str | type[Rules]
+    ) -> ExperimentCounterexample | None:
+        """None if the run was safe."""
+        options = self._options
         if verdict.invariant is None:
             return None
         finding = options["seed"], verdict.invariant, verdict.explanation

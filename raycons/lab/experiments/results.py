@@ -301,6 +301,7 @@ class ObservedCluster(ScriptedCluster):
 
         A simulation also checks that no committed entry was lost or replaced, and that no term of
         Raft had two leaders. Session and stale reads are not linearizable, and can fail the check.
+        If there was nothing to check, the verdict is false, and its `invariant` is "inconclusive".
 
         With `state_machine`, the class is its own specification. One plain instance gets the calls
         in the order of the log, which must respect real time. It must return the same results, also
@@ -312,12 +313,21 @@ class ObservedCluster(ScriptedCluster):
         if self._has_object:
             return self._check_object(check_seconds("timeout", timeout))
         calls = self._backend.calls(self._backend.now)
-        verdict = judge(calls, self._backend.violations, check_seconds("timeout", timeout))
+        timeout_s, saw_commits = check_seconds("timeout", timeout), self._saw_commits()
+        verdict = judge(calls, self._backend.violations, timeout_s, saw_commits=saw_commits)
         if (remarks := self._node_remarks()) is None:
             return verdict
         roles = (it for it in self._backend.events(messages=False) if it.kind is Kind.ROLE)
         rivals = rival_leader_remarks((it.actor, it.term) for it in roles if it.role == "leader")
         return dataclasses.replace(verdict, remarks=(*rivals, *remarks))
+
+    def _saw_commits(self) -> bool:
+        """Whether the back end has compared any commits; on Ray, it sees only those of a `Node`."""
+        if isinstance(self._backend, saved.Record):
+            return self._backend.saw_commits
+        is_simulated = self._setup.arguments["backend"] == "simulated"
+        is_node = self._setup.node_remarks is not None
+        return (is_simulated or is_node) and self._backend.commit_index() > 0
 
     def _check_object(self, timeout_s: float) -> Verdict:
         """The verdict of a saved record; a running experiment overrides this."""
@@ -395,6 +405,7 @@ class ObservedCluster(ScriptedCluster):
             idle_s=self._idle_s(now),
             idle_periods=backend.idle(now),
             verdict=verdict,
+            saw_commits=self._saw_commits(),
         )
 
     def _restore(self, record: saved.Record) -> None:

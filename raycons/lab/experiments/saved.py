@@ -77,6 +77,7 @@ class Record(_Header):
     changes: list[Change] = msgspec.field(default_factory=list)  # of the steps
     # On a user's class, whose code the file does not contain. None also if the check timed out.
     verdict: Verdict | None = None
+    saw_commits: bool = True  # see `verdict.judge`; an older file keeps its verdict
     lost = ()  # not stored, because no member of a record can restart
 
     def faults(self) -> list[InjectedFault]:

@@ -10,14 +10,16 @@ from raycons.lab.experiments.zones import find_conflict
 from raycons.verify.explanation import explain
 
 NOT_LINEARIZABLE = "The clients' history is not linearizable."
+INCONCLUSIVE = "inconclusive"  # in place of an invariant
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """The result of `Experiment.check`. It is true if nothing went wrong."""
+    """The result of `Experiment.check`. It is true if something was checked, and all of it held."""
 
     invariant: str | None
-    """The first property that was violated, such as "leader completeness", or None."""
+    """The first property that was violated, such as "leader completeness", or None. It is
+    "inconclusive" if the run could not have shown a violation."""
     linearizable: bool
     """Whether the clients' history is linearizable. They may not have seen a violation yet."""
     explanation: str
@@ -32,8 +34,17 @@ class Verdict:
         return "\n".join([self.explanation, *(f"Remark: {each}" for each in self.remarks)])
 
 
-def judge(calls: list[Call], violations: Sequence[SafetyViolation], timeout_s: float) -> Verdict:
-    """Check the history. Raises TimeoutError if that takes too long."""
+def judge(
+    calls: list[Call],
+    violations: Sequence[SafetyViolation],
+    timeout_s: float,
+    *,
+    saw_commits: bool = False,
+) -> Verdict:
+    """Check the history. Raises TimeoutError if that takes too long.
+
+    `saw_commits` says whether the search for `violations` had any commits to compare.
+    """
     operations = history_of(calls)
     has_only_puts = all(each.op in ("get", "put") for each in operations)
     suspects = find_conflict(operations) if has_only_puts else operations
@@ -46,9 +57,14 @@ def judge(calls: list[Call], violations: Sequence[SafetyViolation], timeout_s: f
         return Verdict(violations[0].invariant, anomaly is None, violations[0].explanation + seen)
     if anomaly is not None:
         return Verdict("linearizability", False, "\n".join([NOT_LINEARIZABLE, *explain(anomaly)]))
-    if not operations:
-        return Verdict(None, True, "No violation, but there were no client operations to check.")
-    explanation = f"The history of {len(operations):,} operations is linearizable."
-    if not any(call.ok and call.op in ("get", "cas") for call in calls):
-        explanation += " It has no reads, so it could not have shown a lost write."
-    return Verdict(None, True, explanation)
+    if any(call.ok and call.op in ("get", "cas") for call in calls):
+        return Verdict(
+            None, True, f"The history of {len(operations):,} operations is linearizable."
+        )
+    lack = "there were no client operations to check"
+    if any(call.ok for call in calls):
+        lack = "the history has no reads that could show a lost write"
+    if saw_commits:
+        return Verdict(None, True, f"The members' commits agree, but {lack}.")
+    advice = "Run it with clients and a read_share above 0."
+    return Verdict(INCONCLUSIVE, True, f"Nothing was checked: {lack}. {advice}")

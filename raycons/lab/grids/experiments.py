@@ -20,7 +20,7 @@ from raycons.lab.bench.suite.plan import NoResult, PlannedCase, durations_s
 from raycons.lab.bench.suite.progress import progress_bar, with_time_left
 from raycons.lab.bench.suite.records import EXPERIMENT_METHOD, ResultStore, Violation
 from raycons.lab.bench.suite.runner import Measurement, StandaloneCase, run_rounds
-from raycons.lab.experiments.verdict import Verdict
+from raycons.lab.experiments.verdict import INCONCLUSIVE, Verdict
 from raycons.lab.grids.measuring import MeasuredExperiment
 from raycons.lab.grids.nodes import MeasuredNodes, NodeSetup, check_operations
 
@@ -121,7 +121,7 @@ class ExperimentCase(StandaloneCase, frozen=True, kw_only=True):
 
 def _first_violation(verdicts: list[Verdict | None]) -> Violation | None:
     for verdict in verdicts:
-        if verdict is not None and verdict.invariant:
+        if verdict is not None and verdict.invariant and verdict.invariant != INCONCLUSIVE:
             invariant = verdict.invariant if verdict.linearizable else "linearizability"
             return Violation(invariant, verdict.explanation)
     return None

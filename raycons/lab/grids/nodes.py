@@ -24,7 +24,7 @@ from raycons.lab.bench.suite.runner import Measurement
 from raycons.lab.bench.suite.setups import PROTOCOL_NAMES, Setup
 from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.node_backends.contract import NodeBackend
-from raycons.lab.experiments.verdict import Verdict
+from raycons.lab.experiments.verdict import INCONCLUSIVE, Verdict
 from raycons.lab.experiments.workload import HOT_KEY, Workload
 from raycons.lab.grids.measuring import DRAIN_S, BackendName, MeasuredExperiment
 from raycons.lab.grids.probe import Probe
@@ -234,8 +234,7 @@ class MeasuredNodes(MeasuredExperiment):
 
     def verdicts(self) -> list[Verdict | None]:
         """Without a pass that means nothing, because the node has answered no read."""
-        has_reads = any(call.ok and not call.is_write for call in self._history())
-        return [verdict for verdict in super().verdicts() if has_reads or not verdict]
+        return [it for it in super().verdicts() if it is None or it.invariant != INCONCLUSIVE]
 
     def _history(self) -> list[Call]:
         return [*super()._history(), *self._probe.calls]

@@ -2,16 +2,17 @@
 
 Two runs do not alternate, so a host that was slower during the second one looks like slower code.
 And among many metrics, some exceed the noise by chance. So only a large change of a main metric
-counts as a regression. A new violation of safety always does.
+counts as a regression. A simulation has no host, so any change beyond its noise does. A new
+violation of safety always does.
 """
 
 import math
-import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from raycons.errors import BadArgument
-from raycons.lab.bench.suite.records import Case, Result
+from raycons.lab.bench.options import TOLERANCE_PERCENT
+from raycons.lab.bench.suite.records import SIMULATED_BACKEND, Case, Result
 from raycons.lab.bench.suite.statistics import POOLED_FAMILIES
 from raycons.lab.report.analysis.earlier import matching_results
 from raycons.lab.report.analysis.noise import MIN_ROUNDS, Significance
@@ -76,13 +77,16 @@ def metric_changes(before: LoadedSuite, after: LoadedSuite) -> list[MetricChange
     return unsafe + found + missing
 
 
-def regressions(found: Sequence[MetricChange], tolerance_percent: float) -> list[MetricChange]:
+def regressions(
+    found: Sequence[MetricChange], tolerance_percent: float | None
+) -> list[MetricChange]:
     """New violations, and raycons' main metrics that are missing, or worse beyond the tolerance.
 
-    Raises BadArgument if no main metric has enough rounds, because a build must not pass unchecked.
-    A corrected metric only causes a warning, because an upgrade of raycons must not fail a build.
+    Raises BadArgument if no main metric has enough rounds, or if it finds nothing but cannot
+    compare one of them, because a build must not pass unchecked.
     """
-    tolerance = real_number(tolerance_percent)
+    tolerance = TOLERANCE_PERCENT if tolerance_percent is None else real_number(tolerance_percent)
+    simulated_tolerance = 0.0 if tolerance_percent is None else tolerance_percent
     if tolerance is None or not 0 <= tolerance < math.inf:
         raise BadArgument(f"a tolerance of {tolerance_percent!r}: expected a percentage, 0 or more")
     main = [it for it in found if it.metric in MAIN_METRICS and it.system.startswith(OWN_PREFIX)]
@@ -93,19 +97,20 @@ def regressions(found: Sequence[MetricChange], tolerance_percent: float) -> list
             "nothing can be judged: this run and an earlier one need a case in common, with at"
             f" least {MIN_ROUNDS} rounds in each"
         )
-    if not unsafe and (skipped := [it for it in main if it.verdict == Significance.INCOMPARABLE]):
-        warnings.warn(
-            f"{len(skipped)} of {len(main)} main metrics were not judged, such as"
+
+    def is_large(change: MetricChange) -> bool:
+        is_simulated = change.parameters.get("backend") == SIMULATED_BACKEND
+        allowed = simulated_tolerance if is_simulated else tolerance
+        return change.percent is None or abs(change.percent) > allowed
+
+    worse = [it for it in main if it.verdict in (Significance.WORSE, MISSING) and is_large(it)]
+    if not worse and (skipped := [it for it in main if it.verdict == Significance.INCOMPARABLE]):
+        raise BadArgument(
+            f"{len(skipped)} of {len(main)} main metrics cannot be judged, such as"
             f" {skipped[0].metric} of {skipped[0].case}, because raycons has corrected them since"
-            " the earlier run: measure that run again",
-            stacklevel=3,
+            " the earlier run: measure that run again"
         )
-    return [
-        change
-        for change in main
-        if change.verdict in (Significance.WORSE, MISSING)
-        if change.percent is None or abs(change.percent) > tolerance
-    ]
+    return worse
 
 
 def _lost_results(before: LoadedSuite, after: LoadedSuite) -> Iterator[Result]:

@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raycons.errors import BadArgument
-from raycons.lab.bench.options import TOLERANCE_PERCENT
 from raycons.lab.report.analysis.violations import violation_notes
 from raycons.lab.report.elements.parts import ExperimentReport, Picture
 from raycons.lab.report.loading import read
@@ -31,15 +30,16 @@ class Report(_Files):
     """An explanation for each protocol that was not linearizable, or broke another promise."""
     _excerpt = ""
 
-    def regressions(self, tolerance_percent: float = TOLERANCE_PERCENT) -> list[MetricChange]:
+    def regressions(self, tolerance_percent: float | None = None) -> list[MetricChange]:
         """Return the changes for which `raycons report --fail-if-worse` fails.
 
         These are the throughputs, median latencies and median failover times that are worse by
         more than both the noise and the tolerance, or that this run failed to measure. A new
         violation of safety, such as a history that is not linearizable, is always a regression.
+        The default tolerance is 30 %, for a host whose speed drifts, and 0 in a simulation.
 
         Raises BadArgument if nothing can be judged. Without a new violation, both runs need a case
-        in common, with three rounds or more. Warns if it skips a metric that raycons has corrected
+        in common, with three rounds or more, and raycons must not have corrected a main metric
         since the earlier run.
         """
         return regressions(self.changes, tolerance_percent)

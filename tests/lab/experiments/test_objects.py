@@ -241,6 +241,30 @@ def test_bad_arguments_are_refused(options: dict[str, Any], words: str) -> None:
         experiment(**options)
 
 
+class Broken:
+    def work(self) -> None:
+        raise KeyError
+
+
+@pytest.mark.parametrize(
+    ("kind", "drawn", "words"),
+    [
+        (Bank, [("deposit", "ann")], "every call of deposit raised TypeError"),
+        (Bank, [("deposit", "ann"), ("balance", "ann")], "every call of deposit"),
+        (Broken, ["work"], "no call has returned"),
+    ],
+)
+def test_calls_that_only_fail_test_nothing(kind: type, drawn: list[Any], words: str) -> None:
+    def draw(random: Random) -> Any:
+        return random.choice(drawn)
+
+    with experiment(kind, calls=draw) as x:
+        x.run(0.1)
+    assert not x.check() and words in x.check().explanation
+    result = lab.check("raft", state_machine=kind, calls=draw, read_share=None, seeds=1)
+    assert not result and not result.violations and words in str(result)
+
+
 @pytest.mark.parametrize(
     ("applied", "words"),
     [

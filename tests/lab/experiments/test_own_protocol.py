@@ -143,7 +143,7 @@ class Backends:
             x.kill("m1")
             x.restart()
         heaps, queue, state = x.check().remarks
-        assert x.check() and "self.heaps" in heaps and "self.queue" in queue
+        assert "self.heaps" in heaps and "self.queue" in queue
         assert "self.state missed a change" in state
 
     def test_an_announcement_that_inspection_misses_counts(self) -> None:
@@ -320,7 +320,7 @@ def test_the_verdict_remarks_on_rival_leaders_and_the_real_clock() -> None:
             self.announce("leader", 1)
 
     verdict = pickle.loads(pickle.dumps(Experiment(EveryoneWins))).check()
-    assert verdict and "leader of term 1" in str(verdict) and "self.now" in str(verdict)
+    assert "leader of term 1" in str(verdict) and "self.now" in str(verdict)
 
 
 def test_a_field_named_leader_needs_no_election_and_a_large_field_is_not_traced() -> None:
@@ -388,3 +388,23 @@ def test_clients_of_a_node_without_requests_are_not_dropped_silently() -> None:
     with pytest.warns(UserWarning, match="Ring serves no requests"):
         x = Experiment(Ring, clients=1)
     assert "no client operations to check" in x.check().explanation
+
+
+class Decides(Node):
+    def on_start(self) -> None:
+        self.decide("slot", 1)
+
+
+@pytest.mark.slow
+def test_a_verdict_is_true_only_if_something_was_checked() -> None:
+    for x, is_checked in [
+        (Experiment(Ring), False),
+        (Experiment(Primary, keys=1, read_share=0), False),
+        (Experiment("caspaxos", keys=1, read_share=0), False),
+        (Experiment(Decides), True),
+        (Experiment("raft", clients=0), True),
+    ]:
+        x.run(0.05)
+        for verdict in x.check(), pickle.loads(pickle.dumps(x)).check():
+            assert verdict.invariant == (None if is_checked else "inconclusive"), x.arguments
+            assert bool(verdict) == is_checked

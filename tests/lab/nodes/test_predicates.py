@@ -161,7 +161,7 @@ def test_eventually_says_when_it_has_run_out_of_timer_calls():
 )
 def test_a_collection_is_no_verdict(result):
     with pytest.raises(NodeError, match="no truth value"):
-        Predicate("always", lambda nodes: result).objection({}, {})
+        Predicate("always", lambda nodes: result).objection({})
 
 
 def test_a_printed_lambda_has_the_values_of_its_closure():
@@ -184,14 +184,13 @@ def test_a_comma_after_the_faults_is_an_error():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("argument", ["always", "eventually"])
-def test_a_result_that_is_true_by_mistake_gets_a_remark(argument):
-    def remarks(predicate):
-        result = check(Ticks, seeds=1, **{argument: predicate})
-        assert result
-        return [remark for remark in result.remarks if "counts as true" in remark]
-
-    (message,) = remarks(lambda nodes: not nodes or "several leaders")
-    assert "the string 'several leaders'" in message
-    (method,) = remarks(lambda nodes: all(nodes) and next(iter(nodes.values())).on_start)
-    assert "on_start" in method and "forget to call" in method
-    assert not remarks(len)
+def test_a_result_that_is_true_by_mistake_is_an_error(argument):
+    for result, advice in [
+        ("several leaders", "assert condition, message"),
+        (AssertionError("several leaders"), "assert condition, message"),
+        (Ticks.on_start, "forget to call"),
+        (object(), "return True or False"),
+    ]:
+        with pytest.raises(NodeError, match=advice):
+            check(Ticks, seeds=1, **{argument: lambda nodes, result=result: result})
+    assert check(Ticks, seeds=1, **{argument: len})

@@ -63,6 +63,27 @@ def test_only_a_large_loss_fails(
     assert gate(run(tmp_path / "after", pace), run(tmp_path / "before", 1), *options) == code
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("processes")
+@pytest.mark.parametrize("factor", [1.26, 1.03])
+def test_a_simulation_allows_only_for_the_spread_of_its_rounds(
+    factor: float, tmp_path: Path
+) -> None:
+    before = lab.sweep(clients=1, rtt_ms=20, seconds=0.2, backend="simulated", out=tmp_path / "a")
+    records = ResultStore(shutil.copytree(before.path, tmp_path / "b"))
+    assert gate(records.path, before.path) == 0
+    for result in records.results():
+        slower = (
+            replace(it, figures={**it.figures, "p50_ms": factor * it.figures["p50_ms"]})
+            for it in result.rounds
+        )
+        records.save(replace(result, rounds=tuple(slower)))
+    report = load(records.path).report(against=before)
+    assert [change.metric for change in report.regressions()] == ["p50_ms"]
+    assert gate(records.path, before.path) == 1
+    assert not report.regressions(30)
+
+
 def test_tails_and_other_systems_do_not_fail_but_a_failover_does(tmp_path: Path) -> None:
     for name, factor in ("before", 1), ("after", 3):
         builder = SuiteBuilder(tmp_path / name)

@@ -153,7 +153,7 @@ class Cluster:
     def objection(self, predicates: Iterable[Predicate]) -> str:
         """Why one of the predicates does not hold now, or ""."""
         for predicate in predicates:
-            if objection := predicate.objection(self.nodes(), self._remarks):
+            if objection := predicate.objection(self.nodes()):
                 return objection
         return ""
 

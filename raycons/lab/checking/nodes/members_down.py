@@ -6,8 +6,9 @@ from dataclasses import replace
 from random import Random
 
 from raycons.lab.checking.nodes.cluster import Cluster, Step
-from raycons.lab.checking.nodes.progress import INCONCLUSIVE, settle
+from raycons.lab.checking.nodes.progress import settle
 from raycons.lab.checking.nodes.specification import Specification
+from raycons.lab.experiments.verdict import INCONCLUSIVE
 from raycons.lab.nodes.mistakes import NodeError
 
 DOWN_SEEDS = 13  # without `tolerates`, one seed in so many also tries a member down

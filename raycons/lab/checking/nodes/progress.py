@@ -10,6 +10,7 @@ from collections.abc import Callable
 from random import Random
 
 from raycons.lab.checking.nodes.cluster import MAX_TIMER_CALLS, Cluster, Violation
+from raycons.lab.experiments.verdict import INCONCLUSIVE
 
 MIN_PATIENCE_S = 10.0
 PATIENCE_IN_TIMERS = 20  # times the longest timer that the protocol has set
@@ -20,7 +21,6 @@ MAX_MESSAGES_PER_LINK = 1000  # on average, caused by one timer or request
 STABLE_IN_TIMERS = 3  # for so long, `eventually` must stay true
 LONG_WATCH_SEEDS = 11  # one seed in so many watches it for the whole patience
 
-INCONCLUSIVE = "inconclusive"  # in place of an invariant
 _UNCHECKED = (
     f"A run reached its limit of {MAX_TIMER_CALLS:,} timer calls per member before its deadline, "
     "so it could not check that {}. Lengthen the shortest timer."

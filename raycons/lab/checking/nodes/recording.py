@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from raycons.lab.checking.nodes.cluster import Cluster, Step
 from raycons.lab.checking.nodes.fields import difference, fields_of, short
 from raycons.lab.checking.nodes.links import Message
-from raycons.lab.checking.nodes.progress import INCONCLUSIVE
 from raycons.lab.checking.nodes.specification import Specification
+from raycons.lab.experiments.verdict import INCONCLUSIVE
 from raycons.lab.nodes.host import Effects, Reply
 from raycons.lab.nodes.values import are_equal, format_value
 from raycons.trace.steps import FieldChange, Flight, Frame, Mark, Scene

@@ -11,11 +11,11 @@ from raycons.lab.checking.nodes.cluster import MAX_TIMER_CALLS, Action
 from raycons.lab.checking.nodes.faults import Faults
 from raycons.lab.checking.nodes.fields import fields_of
 from raycons.lab.checking.nodes.prints import captured_prints
-from raycons.lab.checking.nodes.progress import INCONCLUSIVE, settle
+from raycons.lab.checking.nodes.progress import settle
 from raycons.lab.checking.nodes.specification import Predicates, Specification
 from raycons.lab.checking.nodes.transcript import Transcript
 from raycons.lab.experiments.spec import check_count
-from raycons.lab.experiments.verdict import Verdict
+from raycons.lab.experiments.verdict import INCONCLUSIVE, Verdict
 from raycons.lab.nodes.agreement import rival_leader_remarks
 from raycons.lab.nodes.host import timer_key, timer_name
 from raycons.lab.nodes.inspection import real_clock_remarks

@@ -17,7 +17,7 @@ from raycons.lab.checking.nodes.healthy import HealthyRun
 from raycons.lab.checking.nodes.leader_changes import LeaderChanges
 from raycons.lab.checking.nodes.members_down import unpromised_remarks, with_members_down
 from raycons.lab.checking.nodes.prints import captured_prints
-from raycons.lab.checking.nodes.progress import INCONCLUSIVE, PROGRESS_UNKNOWN, drain, settle
+from raycons.lab.checking.nodes.progress import PROGRESS_UNKNOWN, drain, settle
 from raycons.lab.checking.nodes.scenario import Scenario
 from raycons.lab.checking.nodes.schedules import Bursts, Duel, Phases, Races, Schedule, Timed
 from raycons.lab.checking.nodes.shrinking import shrink
@@ -25,6 +25,7 @@ from raycons.lab.checking.nodes.specification import Specification
 from raycons.lab.checking.nodes.ticks import Ticks, foldings
 from raycons.lab.checking.program import Step as Call
 from raycons.lab.experiments.spec import check_count
+from raycons.lab.experiments.verdict import INCONCLUSIVE
 from raycons.lab.nodes.agreement import rival_leader_remarks
 from raycons.lab.nodes.inspection import real_clock_remarks, refers_to
 from raycons.lab.nodes.mistakes import NodeError

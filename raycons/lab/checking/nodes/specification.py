@@ -4,7 +4,7 @@ import ast
 import inspect
 import linecache
 from bdb import BdbQuit
-from collections.abc import Callable, Iterable, Iterator, MappingView
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
 
@@ -16,12 +16,9 @@ from raycons.lab.nodes.mistakes import user_error
 from raycons.lab.nodes.node import Node
 from raycons.lab.nodes.values import SCALARS
 from raycons.runtime.serialization import type_hints
-from raycons.util.formatting import brief
 
 NodesFunction = Callable[[dict[str, Any]], object]
 Predicates = NodesFunction | Iterable[NodesFunction] | None
-
-_COLLECTIONS = Iterator, MappingView, list, tuple, dict, set, frozenset
 
 
 class Predicate:
@@ -39,17 +36,15 @@ class Predicate:
         self.function, self.source = function, _source(function)
         self.label = f"{argument}={self.source}"
 
-    def objection(self, nodes: dict[str, Any], remarks: dict[str, str]) -> str:
-        """Why it does not hold, or "". A result that may be true by mistake adds to `remarks`.
+    def objection(self, nodes: dict[str, Any]) -> str:
+        """Why it does not hold, or "".
 
-        Raises NodeError if it fails other than by an assertion.
+        Raises NodeError if it fails other than by an assertion, or returns no truth value.
         """
         try:
             result = self.function(nodes)
-            if isinstance(result, _COLLECTIONS) or inspect.iscoroutine(result):
-                raise TypeError(f"a {type(result).__name__} is no truth value; use all or any")
-            if result is not True and self.label not in remarks and (doubt := _doubt(result)):
-                remarks[self.label] = f"`{self.label}` returned {doubt}"
+            if result is not True:
+                _check_truth_value(result)
             hint = " If it only asserts, end it with `return True`." if result is None else ""
             return "" if result else f"`{self.label}` returned {result!r}.{hint}"
         except BdbQuit:
@@ -113,15 +108,17 @@ class Specification:
         return parts if self.linearizable else [*parts, "linearizable=False"]
 
 
-def _doubt(result: object) -> str:
-    if isinstance(result, str) and result:
-        return (
-            f"the string {brief(result)}, which counts as true. To report a violation, return "
-            "False, or use `assert condition, message`."
-        )
-    if inspect.isroutine(result):
-        return f"the function {result.__name__}, which counts as true. Did you forget to call it?"
-    return ""
+def _check_truth_value(result: object) -> None:
+    """Raise TypeError for a result that would count as true only because it exists."""
+    if isinstance(result, str | bytes | BaseException):
+        advice = "return False, or use `assert condition, message`"
+    elif isinstance(result, Node) or hasattr(result, "__bool__"):
+        return
+    elif isinstance(result, Iterable):
+        advice = "use all or any"
+    else:
+        advice = "did you forget to call it?" if callable(result) else "return True or False"
+    raise TypeError(f"a {type(result).__name__} is no truth value; {advice}")
 
 
 def _predicates(argument: str, given: object) -> list[Predicate]:

@@ -12,7 +12,7 @@ from raycons.lab.experiments.objects.order import Describe, Finding, Step, log_o
 from raycons.lab.experiments.objects.specification import Specification
 from raycons.lab.experiments.objects.waiting import BlockedWaiters
 from raycons.lab.experiments.objects.workload import ObjectWorkload
-from raycons.lab.experiments.verdict import Verdict
+from raycons.lab.experiments.verdict import INCONCLUSIVE, Verdict
 from raycons.runtime.objects.digests import field_digests
 from raycons.runtime.objects.outcomes import CallerClasses
 from raycons.runtime.state_machines.journal import Record
@@ -68,11 +68,27 @@ def judge_object(
         return Verdict(first.invariant, finding is None, explanation, tuple(remarks))
     if finding is not None:
         return Verdict(finding.invariant, False, finding.explanation, tuple(remarks))
+    if reason := _why_untested(calls, checked):
+        return Verdict(INCONCLUSIVE, True, f"{name} was not tested: {reason}", tuple(remarks))
     explanation = (
         f"The history of {checked:,} calls is linearizable: a plain {name} returns the same "
         "results, also when it is restored from snapshots. The members' copies agree with it."
     )
     return Verdict(None, True, explanation, tuple(remarks))
+
+
+def _why_untested(calls: Sequence[MethodCall], checked: int) -> str:
+    """Why the run says nothing about the class or one of its methods, or ""."""
+    answers: dict[str, set[object]] = {}  # the names of exceptions, and None for a result
+    for call in calls:
+        if call.ok:
+            answers.setdefault(call.key, set()).add(call.answer)
+    for method, seen in answers.items():
+        if seen == {"TypeError"}:
+            return f"every call of {method} raised TypeError. Check the arguments in calls=."
+    if not checked or not any(None in seen for seen in answers.values()):
+        return "no call has returned. See the columns `raised` and `error` of operations()."
+    return ""
 
 
 def _is_call(step: Step) -> bool:

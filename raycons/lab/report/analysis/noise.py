@@ -5,7 +5,7 @@ A change counts if all of these hold:
 1. both sides have at least three rounds;
 2. every round of one side is beyond every round of the other;
 3. the medians are further apart than the largest and the smallest round of either side;
-4. the median changed by at least 5 %.
+4. the median changed by at least 5 %, or by 1 % in a simulation.
 
 Without a real change, and with normally distributed rounds, 1 to 3 still hold in 4.5 % of
 comparisons of three rounds, 0.9 % of four and 0.2 % of five (100,000 trials each). The rounds of
@@ -22,6 +22,7 @@ from raycons.lab.bench.suite.records import Result
 
 MIN_ROUNDS = 3
 MIN_CHANGE = 0.05
+MIN_SIMULATED_CHANGE = 0.01  # any edit shifts the random choices, and with them the last digits
 
 
 class Significance(enum.StrEnum):
@@ -57,7 +58,11 @@ def figure_spread(result: Result, figure: str) -> Spread:
 
 
 def compare_rounds(
-    before: Sequence[float], after: Sequence[float], *, more_is_better: bool
+    before: Sequence[float],
+    after: Sequence[float],
+    *,
+    more_is_better: bool,
+    is_simulated: bool = False,
 ) -> Significance:
     """Whether the rounds `after` differ from those `before` by more than the noise.
 
@@ -72,7 +77,8 @@ def compare_rounds(
     change = abs(new.median - old.median)
     apart = new.min > old.max or new.max < old.min
     noise = max(old.max - old.min, new.max - new.min)
-    if not apart or change <= noise or change < MIN_CHANGE * abs(old.median):
+    least = MIN_SIMULATED_CHANGE if is_simulated else MIN_CHANGE
+    if not apart or change <= noise or change < least * abs(old.median):
         return Significance.SAME
     rose = new.median > old.median
     return Significance.BETTER if rose == more_is_better else Significance.WORSE

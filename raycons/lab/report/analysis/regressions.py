@@ -38,10 +38,10 @@ from raycons.lab.report.loading import OLD_MEASURES, OLD_METHOD, LoadedSuite
 
 RULE = (
     "A change is reported if both runs have at least three rounds, their ranges do not overlap, "
-    "and the medians differ by at least 5 % and by more than the spread within either run. False "
-    "positives still occur in about 1 in 20 comparisons with three rounds, 1 in 100 with four, "
-    "and 1 in 500 with five. The two runs did not alternate, so a host that was slower during one "
-    "of them also causes changes."
+    "and the medians differ by at least 5 % (1 % in a simulation) and by more than the spread "
+    "within either run. False positives still occur in about 1 in 20 comparisons with three "
+    "rounds, 1 in 100 with four, and 1 in 500 with five. The two runs did not alternate, so a host "
+    "that was slower during one of them also causes changes."
 )
 # Properties that two hosts must share for their absolute figures to be comparable.
 HOST_PROPERTIES = (
@@ -100,7 +100,9 @@ def changes(before: Sequence[Result], after: Sequence[Result]) -> list[Change]:
                 and are_comparable(earlier, result, name)
             ):
                 values = earlier.values(name), result.values(name)
-                judgement = compare_rounds(*values, more_is_better=more_is_better)
+                judgement = compare_rounds(
+                    *values, more_is_better=more_is_better, is_simulated=result.case.is_simulated
+                )
                 if protocol_name(result.case) in unsafe or not is_comparable(earlier, result, name):
                     judgement = Significance.INCOMPARABLE
                 found.append(Change(result.case, name, earlier, result, judgement))
