@@ -60,7 +60,7 @@ def test_a_removal_ends_although_the_removed_member_never_learns_of_it(
             send(manager, to)
 
     monkeypatch.setattr(ConfigurationManager, "send_configuration", lose_the_last_message)
-    with Experiment("caspaxos", rtt_ms=RTT_MS, rate=10) as x:
+    with Experiment("caspaxos", rtt_ms=RTT_MS, rate=10, read_share=1) as x:
         backend: Any = x._backend
         gone = next(id for id in (1, 2, 3) if id != backend.leader_status(1.0)["id"])
         backend.change_members(RemoveReplica(gone), 1, 5.0)

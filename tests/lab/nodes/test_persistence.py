@@ -56,6 +56,11 @@ def experiment(idiom):
     return x
 
 
+def is_safe(verdict):
+    """An experiment with these nodes has no reads or decisions to check."""
+    return verdict.invariant in (None, "inconclusive")
+
+
 def crashed(x):
     x.kill("m1"), x.restart("m1")
     return x
@@ -67,7 +72,7 @@ class TestIdioms:
     def test_most_are_exact_and_have_no_remark(self, start):
         for idiom in idioms.EXACT:
             x, plain = crashed(start(idiom)), in_python(idiom)
-            assert x.check() and not x.check().remarks, idiom
+            assert is_safe(x.check()) and not x.check().remarks, idiom
             assert (x.nodes["m1"].f, x.nodes["m1"].g) == (plain.f, plain.g), idiom
 
     def test_a_copy_keeps_its_own_changes(self, start):
@@ -78,12 +83,12 @@ class TestIdioms:
     def test_a_stale_copy_is_only_a_remark(self, start):
         for idiom in idioms.STALE:
             for x in start(idiom), crashed(start(idiom)):
-                assert x.check() and len(x.check().remarks) == 1, idiom
+                assert is_safe(x.check()) and len(x.check().remarks) == 1, idiom
                 assert "self.f missed a change" in str(x.check()), idiom
 
     def test_a_bypass_is_found_at_a_crash_and_at_the_end(self, start):
         for idiom in idioms.BYPASSES:
-            assert start(idiom).check(), idiom
+            assert is_safe(start(idiom).check()), idiom
             for x in start(idiom), crashed(start(idiom)):
                 [remark] = x.check().remarks
                 assert "A crash loses" in remark and "self.f" in remark, idiom
@@ -126,7 +131,7 @@ def test_no_idiom_silently_loses_a_change_when_a_process_on_ray_is_killed():
     with Experiment(All, backend="ray", replicas=1, rate=50, read_share=0) as x:
         verdict = crashed(x).check()
     named = {cases[int(n)] for n in re.findall(r"self\.[fg](\d+)", str(verdict))}
-    assert verdict and named == {*idioms.STALE, *idioms.BYPASSES}
+    assert is_safe(verdict) and named == {*idioms.STALE, *idioms.BYPASSES}
 
 
 @pytest.mark.parametrize(
