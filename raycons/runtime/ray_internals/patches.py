@@ -93,7 +93,7 @@ def ignore_late_replies() -> None:
 
         register(reference, deliver)
 
-    ClientObjectRef._on_completed = on_completed  # type: ignore[method-assign,assignment]
+    ClientObjectRef._on_completed = on_completed  # type: ignore[assignment]
 
 
 @optional()
@@ -104,7 +104,7 @@ def await_named_actors(namespace: str) -> None:
     """
     from ray import actor
 
-    convert = actor.client_mode_convert_actor  # type: ignore[attr-defined]
+    convert = actor.client_mode_convert_actor
 
     def create(*arguments: Any, **options: Any) -> Any:
         handle = convert(*arguments, **options)
