@@ -252,7 +252,7 @@ class Kv[V](metaclass=Relocated):
         query = self._builder.range(prefix, start, end, limit, keys_only, revision, descending)
         asked_level = read_level(level, max_lag)
         first, lag_s = self._client.run(
-            lambda client: read_first(client, query, asked_level, timeout)
+            lambda client: read_first(client, query, prefix, asked_level, timeout)
         )
         entries = self._builder.decode_all(first.pairs)
         if first.uncounted is None or not counted:

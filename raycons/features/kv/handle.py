@@ -383,7 +383,8 @@ class AsyncKv[V]:
         """Return all entries with `prefix`, or in the range [`start`, `end`), at one revision.
 
         Fetches large results in pages. If the result does not fit in memory, use `scan`.
-        Internal keys, which start with "raycons/", are skipped if the range also covers other keys.
+        Internal keys, which start with "raycons/", are skipped if the range also covers other keys,
+        unless `prefix` is b"".
 
         Args:
             prefix: the key prefix. An empty prefix, or no bounds at all, selects every key.
@@ -404,7 +405,7 @@ class AsyncKv[V]:
         """
         query = self._builder.range(prefix, start, end, limit, keys_only, revision, descending)
         asked_level = read_level(level, max_lag)
-        first, lag_s = await read_first(self._client, query, asked_level, timeout)
+        first, lag_s = await read_first(self._client, query, prefix, asked_level, timeout)
         entries = self._builder.decode_all(first.pairs)
         count = len(entries)
         if counted:
@@ -471,7 +472,7 @@ class AsyncKv[V]:
         span = self._builder.watch_bounds(prefix, key, start, end)
         first = None if after is None else check_whole_number("after", after)
         watch = AsyncWatch(self._client, self._builder.codec, span, first, timeout)
-        watch.holder = self.holder
+        watch.holder, watch.skips_internal = self.holder, skips_internal(*span, prefix)
         return watch
 
 
@@ -497,11 +498,12 @@ async def write(
 async def read_first(
     client: AsyncClient,
     query: commands.Range,
+    prefix: Key | None,
     level: ReadLevel | StalenessBound,
     timeout: float | None,
 ) -> tuple[LimitedRangePager, float]:
     """The entries of a range up to its limit, and their maximum age in seconds."""
-    first, age_s = LimitedRangePager(query, skips_internal(query.key, query.end)), 0.0
+    first, age_s = LimitedRangePager(query, skips_internal(query.key, query.end, prefix)), 0.0
     while first.query is not None:
         page, lag_s = await client.read(first.query, level, timeout)
         first.advance(page)

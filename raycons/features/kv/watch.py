@@ -17,7 +17,6 @@ from typing import Any, Self
 from msgspec.structs import replace
 
 from raycons import errors
-from raycons.features.kv.internal_keys import skips_internal
 from raycons.features.kv.watch_feed import WatchFeed
 from raycons.runtime.client import long_waits
 from raycons.runtime.client.names import INTERNAL
@@ -62,6 +61,8 @@ class AsyncWatch[V](NotPicklable):
     """
 
     holder: object = None  # the handle, which would close the client if nothing referred to it
+    skips_internal = False
+    """@private"""
 
     def __init__(
         self,
@@ -75,7 +76,6 @@ class AsyncWatch[V](NotPicklable):
         self._codec = codec
         self._feed = WatchFeed(*span, after or 0)
         self._span = span
-        self._skips_internal = skips_internal(*span)
         self._after = after  # None: begin at the current revision
         self._begun = False
         self._timeout = _check_timeout(timeout)
@@ -168,7 +168,7 @@ class AsyncWatch[V](NotPicklable):
                     "not returned yet, were compacted: read the current state with `range`, and "
                     "watch after its revision"
                 ) from None
-            if self._skips_internal:
+            if self.skips_internal:
                 shown = (each for each in answer.changes if not each.key.startswith(INTERNAL))
                 answer = replace(answer, changes=tuple(shown))
             self._feed.add_reply(answer)

@@ -31,7 +31,7 @@ def with_kv(use: Callable[[AsyncKv[bytes]], Coroutine[Any, Any, None]]) -> None:
 
 
 async def keys(kv: AsyncKv[bytes]) -> list[bytes]:
-    return sorted(entry.key for entry in (*await kv.range(), *await kv.range(prefix="raycons/")))
+    return [entry.key for entry in await kv.range(prefix=b"")]
 
 
 def test_text_never_names_an_internal_key_to_change() -> None:
@@ -88,6 +88,8 @@ def test_a_deleted_range_leaves_the_internal_keys_in_it(
     ("bounds", "shown"),
     [
         ({}, [b"a", b"raycons0", b"z"]),
+        ({"prefix": ""}, [b"a", b"raycons0", b"z"]),
+        ({"prefix": b""}, [b"a", *INTERNAL, b"raycons0", b"z"]),
         ({"prefix": b"r"}, [b"raycons0"]),
         ({"end": "raycons/p"}, [b"a"]),
         ({"end": "raycons0"}, [b"a"]),
