@@ -40,6 +40,7 @@ from raycons.features.durable_actors.edits import warn_if_edited
 from raycons.features.durable_actors.finding import find_host, running_host
 from raycons.features.durable_actors.host import CONCURRENCY, CallHeader, Host, encode_header
 from raycons.features.durable_actors.storage import class_label
+from raycons.features.jobs.maps.running.withholding import guarded, revealed
 from raycons.runtime.client.background import background
 from raycons.runtime.client.names import check_quoted
 from raycons.runtime.cluster.deadline import with_deadline
@@ -166,7 +167,7 @@ class DurableClass[T]:
         ours = {"name": name, "cluster": cluster, "timeout": timeout}
         given = {key: value for key, value in ours.items() if value or value == 0}
         version, before = self.__durable__
-        return DurableClass(self.__wrapped__, version, {**before, **given, **options})
+        return DurableClass(self.__wrapped__, version, {**before, **given, **guarded(options)})
 
     def remote(self, *arguments: Any, **named: Any) -> DurableActor:
         """Find the running actor, restart it from its stored state, or create it.
@@ -191,6 +192,7 @@ class DurableClass[T]:
         join_ray(cluster)
         if not running_members(cluster):
             raycons.connect(cluster)  # raises an error with the clusters that there are
+        options = revealed(options, f"run the program that starts durable actor {name!r} again")
         # With fewer, a call that waits for the one before it could keep that from starting.
         concurrency = max(CONCURRENCY, options.pop("max_concurrency", None) or 0)
         with naming_attribute(kind):

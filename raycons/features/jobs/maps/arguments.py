@@ -21,7 +21,7 @@ from raycons.features.jobs.maps.code.functions import (
 )
 from raycons.features.jobs.maps.inputs.iterables import parameter_names
 from raycons.features.jobs.maps.provenance import NAMED
-from raycons.features.jobs.maps.running.ray_options import job_environment
+from raycons.features.jobs.maps.running.ray_options import job_environment, without_secrets
 from raycons.features.jobs.maps.running.remote_code import RemoteCode, unwrap_remote
 from raycons.features.jobs.maps.running.variables import read_variables, share_variables
 from raycons.features.jobs.maps.storage.spec import BatchSpec
@@ -29,7 +29,6 @@ from raycons.features.queues.builder import checked_delays_us
 from raycons.features.user_functions.kinds import is_callable_class
 from raycons.runtime.client.names import check_quoted
 from raycons.runtime.cluster.settings import check_seconds
-from raycons.runtime.serialization.pickles import dumps
 from raycons.runtime.user_code.contents import is_instance
 from raycons.runtime.user_code.module_text import reading_once
 from raycons.runtime.user_code.snapshot import take_snapshot
@@ -88,6 +87,7 @@ def build_batch_spec(
     options, variables = remote.options, read_variables(env)
     if concurrency > 1 and not is_class:
         options = _options_of_actors(options)
+    stored_options, environment = without_secrets(options, job_environment(hidden=variables))
     spec = BatchSpec(
         name,
         total=0,
@@ -98,8 +98,8 @@ def build_batch_spec(
         later_delays_s=(*later_delays_s,),
         source=_named(version) or _with_iterables(_source_hash(subject), iterables),
         parallel=parallel or int(is_class),
-        options=dumps(options) if options else b"",
-        environment=job_environment(hidden=variables),
+        options=stored_options,
+        environment=environment,
         variables=share_variables(variables) if variables else "",
         is_class=is_class,
         batch_size=0 if batch_size is None else check_count("batch_size", batch_size),

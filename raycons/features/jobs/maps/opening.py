@@ -28,7 +28,6 @@ from raycons.features.jobs.maps.running.coordinator import (
     start_coordinator,
 )
 from raycons.features.jobs.maps.running.jobs import this_job
-from raycons.features.jobs.maps.running.ray_options import without_credentials
 from raycons.features.jobs.maps.starting import BatchStarter
 from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.records import BatchRecords
@@ -71,10 +70,6 @@ async def begin_storing_inputs(
         raise BadArgument(f"detached is {detached!r}; expected True or False")
     limit = await in_calling_thread(InputLimit, inputs, max_inputs)  # it asks for their length
     await start_coordinator(client, cluster)  # which deletes them if this program dies meanwhile
-    if (environment := without_credentials(wanted.environment)) != wanted.environment:
-        await client.inspect(0)  # an answer shows whether there is an archive
-        if client.has_archive:
-            wanted = msgspec.structs.replace(wanted, environment=environment)
     wanted = msgspec.structs.replace(wanted, job=this_job(), is_detached=bool(detached))
     wanted = msgspec.structs.replace(wanted, patterns=wanted.patterns or options.patterns)
     listed = inputs if isinstance(inputs, Sequence | AbstractSet) else ()

@@ -18,6 +18,7 @@ nodes             whether a worker has died with its node, and which nodes to av
 remote_code       applies the options of `ray.remote` to a batch
 ray_options       the options of the tasks and actors
 variables         passes the values of `env=` to the workers
+withholding       keeps the secrets among `env_vars` from being stored
 worker            reads inputs, calls the function, and stores results
 lanes             makes the calls, sequentially or concurrently
 row_runs          passes a whole run to a function that overlaps its units, for `map_batches`

@@ -228,7 +228,13 @@ class RayExecutor:
             self.stop()
 
     async def _check_uploads(self, spec: BatchSpec) -> None:
-        """Raise CannotRun if files are gone. Ray would remember a failed task for ten minutes."""
+        """Raise CannotRun if files or values are gone. Ray remembers a failed task for minutes."""
+        if not self._options.has_values(spec):
+            if lost := await call_in_thread(functools.partial(self._options.fetch_values, spec)):
+                raise CannotRun(
+                    f"{', '.join(lost)} in env_vars may be secret, so only the earlier Ray had "
+                    "the values: run the program again"
+                )
         options = self._options.of(spec)
         if (needed := uploads(options)) and needed != self._found_uploads:
             if field := await call_in_thread(functools.partial(lost_upload, options)):

@@ -8,14 +8,18 @@ cannot make that environment, the batch waits: in another one, units would run o
 import json
 import os
 import pickle
-import re
 from collections.abc import Collection, Mapping
 from typing import Any
 
 import msgspec
 
 from raycons.features.jobs.maps.code.functions import PROGRAM_VARIABLE
-from raycons.features.jobs.maps.running.variables import ID_VARIABLE
+from raycons.features.jobs.maps.running.variables import (
+    ID_VARIABLE,
+    share_variables,
+    shared_variables,
+)
+from raycons.features.jobs.maps.running.withholding import is_credential, withhold
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.runtime.cluster.ray_connection.shipping import worker_runtime_env
 from raycons.runtime.forks import without_ray
@@ -29,10 +33,6 @@ _UPLOADED = ("working_dir", "py_modules", "py_executable")
 _INSTALLERS = frozenset({"pip", "uv", "conda"})  # an environment has only one of them
 _INHERITED_VARIABLE = "RAYCONS_INHERITED"
 _OF_ONE_JOB = ("__RAY", PROGRAM_VARIABLE, ID_VARIABLE, _INHERITED_VARIABLE)  # their prefixes
-_CREDENTIAL = re.compile(
-    "(AWS|AZURE|GOOGLE)_.*(KEY|SECRET|TOKEN|CREDENTIAL|PASSWORD|CONNECTION_STR|SERVICE_ACCOUNT$)"
-    "|RAY_AUTH_TOKEN$"
-)
 _PLACEMENT = (
     "runtime_env",
     "resources",
@@ -40,16 +40,15 @@ _PLACEMENT = (
     "scheduling_strategy",
     "placement_group",
 )
-_WITHHELD = "withheld"  # beside the fields of a runtime environment
+# Beside the fields of a stored runtime environment:
+_SHARED = "shared"  # the id of the values of the variables that are None
+_WITHHELD = "withheld"  # up to 0.10.0, the names of variables that workers inherit
 # Ray reads it in the process that submits a task. The coordinator has to hear of each such death.
 OOM_RETRIES_VARIABLE = "RAY_task_oom_retries"
 
 
 def job_environment(hidden: Collection[str] = ()) -> bytes:
-    """The runtime environment of this program's Ray job, for `BatchSpec.environment`.
-
-    It lacks the `hidden` variables.
-    """
+    """The runtime environment of this program's Ray job, without the `hidden` variables."""
     import ray
 
     if without_ray() or not ray.is_initialized():
@@ -61,20 +60,16 @@ def job_environment(hidden: Collection[str] = ()) -> bytes:
     return json.dumps(kept, sort_keys=True).encode() if kept else b""
 
 
-def without_credentials(environment: bytes) -> bytes:
-    """A `job_environment` for a cluster with an archive, which must not get the keys of its bucket.
-
-    Only their names stay, so that workers keep the values which the coordinator has inherited.
-
-    >>> without_credentials(b'{"env_vars": {"A": "1", "AWS_SECRET_ACCESS_KEY": "s"}}')
-    b'{"env_vars": {"A": "1"}, "withheld": ["AWS_SECRET_ACCESS_KEY"]}'
-    """
-    job = json.loads(environment or b"{}")
-    variables = job.get("env_vars", {})
-    if not (withheld := sorted(filter(_CREDENTIAL.match, variables))):
-        return environment
-    kept = {name: value for name, value in variables.items() if name not in withheld}
-    return json.dumps(job | {"env_vars": kept, _WITHHELD: withheld}, sort_keys=True).encode()
+def without_secrets(options: Mapping[str, Any], environment: bytes) -> tuple[bytes, bytes]:
+    """Return the `options` and the `environment` of a spec. Ray gets the values that they lack."""
+    job, of_job = withhold(json.loads(environment or b"{}"))
+    own, of_own = withhold(options.get("runtime_env") or {})
+    if of_own:
+        options = {**options, "runtime_env": own}
+    if of_job or of_own:
+        job[_SHARED] = share_variables(of_job | of_own)
+        environment = json.dumps(job, sort_keys=True).encode()
+    return dumps(options) if options else b"", environment
 
 
 def drop_inherited_variables() -> None:
@@ -88,16 +83,42 @@ class RayOptions:
 
     def __init__(self, inherited: bytes) -> None:
         """`inherited` is the `job_environment` of the coordinator, which Ray gives to its tasks."""
-        self._inherited = {*json.loads(inherited or b"{}").get("env_vars", ())}
+        self._inherited = json.loads(inherited or b"{}").get("env_vars", {})
+        self._values: dict[str, dict[str, str]] = {}  # that specs lack, by their id
         self._shipped: Mapping[str, Any] | None = None  # the last copy of raycons for workers
+
+    def has_values(self, spec: BatchSpec) -> bool:
+        """Whether `of` has all `env_vars`; otherwise, call `fetch_values`."""
+        return json.loads(spec.environment or b"{}").get(_SHARED) in (None, *self._values)
+
+    def fetch_values(self, spec: BatchSpec) -> list[str]:
+        """Get the `env_vars` that the spec lacks; returns the names of lost ones. May block."""
+        job = json.loads(spec.environment)
+        own = (pickle.loads(spec.options) if spec.options else {}).get("runtime_env") or {}
+        if values := shared_variables(job[_SHARED]):
+            self._values[job[_SHARED]] = values
+            return []
+        # A Ray job with the same settings, such as one that resumes an archive, brings new keys.
+        of_job, of_own = job.get("env_vars", {}), own.get("env_vars") or {}
+        lost = [name for name, value in (of_job | of_own).items() if value is None]
+        if None in of_own.values() or not all(
+            name in self._inherited
+            and (is_credential(name) if value is None else value == self._inherited[name])
+            for name, value in of_job.items()
+        ):
+            return lost
+        self._values[job[_SHARED]] = {name: self._inherited[name] for name in lost}
+        return []
 
     def of(self, spec: BatchSpec) -> dict[str, Any]:
         """The options for the next task or actor."""
         options: dict[str, Any] = pickle.loads(spec.options) if spec.options else {}
         job = json.loads(spec.environment or b"{}")
-        unwanted = self._inherited - {*job.pop(_WITHHELD, ())}
+        unwanted = self._inherited.keys() - {*job.pop(_WITHHELD, ())}
+        values = self._values.get(job.pop(_SHARED, ""), {})
         wanted = nest_runtime_env(job, options.get("runtime_env") or {})
         variables = {OOM_RETRIES_VARIABLE: "-1"} | (wanted.get("env_vars") or {})  # Ray's default
+        variables = {k: values.get(k, "") if v is None else v for k, v in variables.items()}
         ours = {
             PROGRAM_VARIABLE: spec.program,
             ID_VARIABLE: spec.variables,

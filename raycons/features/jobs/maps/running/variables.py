@@ -41,12 +41,20 @@ def read_variables(names: object) -> dict[str, str]:
     return {name: os.environ[name] for name in listed}
 
 
-def share_variables(values: Mapping[str, str]) -> str:
-    """Give the values to Ray, and return their id. In one Ray, equal values get the same id."""
+def can_share() -> bool:
+    """Whether this process can reach Ray's head."""
     import ray
 
-    if without_ray() or not ray.is_initialized():
-        raise BadArgument("env needs a process that is connected to Ray and was not forked")
+    return not without_ray() and ray.is_initialized()
+
+
+def share_variables(values: Mapping[str, str]) -> str:
+    """Give the values to Ray, and return their id. In one Ray, equal values get the same id."""
+    if not can_share():
+        raise BadArgument(
+            "env, and env_vars that may be secrets, need a process that is connected to Ray and "
+            "was not forked"
+        )
     # Without the salt, the stored id would let its reader test guesses of a password.
     kv_put_if_absent(_NAMESPACE, _SALT, secrets.token_bytes(32))
     salt = kv_get(_NAMESPACE, _SALT)
@@ -56,12 +64,17 @@ def share_variables(values: Mapping[str, str]) -> str:
     return id
 
 
+def shared_variables(id: str) -> dict[str, str]:
+    """Return the values with this id; none if Ray no longer has them. May block."""
+    return dict(json.loads(kv_get(_NAMESPACE, id) or b"{}")) if id else {}
+
+
 def receive_variables() -> bool:
     """In a worker: set the program's variables, once. Returns False if Ray no longer has them."""
     if id := os.environ.get(ID_VARIABLE):
-        if not (data := kv_get(_NAMESPACE, id)):
+        if not (values := shared_variables(id)):
             return False
-        os.environ.update(values := json.loads(data))
+        os.environ.update(values)
         register_secrets(values.values())
         os.environ.pop(ID_VARIABLE, None)
     return True

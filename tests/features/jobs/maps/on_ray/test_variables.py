@@ -1,5 +1,6 @@
 """`env=` brings the program's current variables to the workers of a running Ray."""
 
+import json
 import os
 import secrets
 from collections.abc import Iterator
@@ -12,7 +13,10 @@ from ray.experimental.internal_kv import _internal_kv_del
 
 import raycons
 from raycons.features.api.blocking import Cluster
-from raycons.features.jobs.maps.running import variables
+from raycons.features.autostart import kill_program, running_programs
+from raycons.features.durable_actors.finding import find_host
+from raycons.features.jobs.maps import arguments
+from raycons.features.jobs.maps.running import ray_options, variables
 from tests.features.jobs.map_batches.files import column, write_ids
 from tests.waiting import eventually
 
@@ -36,7 +40,7 @@ def test_a_corrected_key_arrives_and_is_not_stored(
         monkeypatch.setenv("SHOP_KEY", key := secrets.token_hex())
         assert [*cluster.map("a", reversed_key, [number], key=str, env=["SHOP_KEY"])] == [key[::-1]]
     assert [*cluster.map("without", reversed_key, [0])] == [""]
-    stored = b"".join(it.value or b"" for it in cluster.kv("bytes").range(prefix=b"raycons/"))
+    stored = stored_values(cluster)
     assert key[::-1].encode() in stored and key.encode() not in stored
     node: Any = ray._private.worker._global_node
     logs = Path(node.get_logs_dir_path()).glob("*.*")
@@ -66,3 +70,57 @@ def test_a_job_waits_for_its_program_if_ray_has_lost_the_values(
     job.retry()
     eventually(lambda: "the values of env= were lost" in job.progress().trouble)
     assert start("10").watch().done == 1 and column(tmp_path / "out") == [11]
+
+
+def stored_values(cluster: Cluster) -> bytes:
+    return b"".join(it.value or b"" for it in cluster.kv("bytes").range(prefix=b"raycons/"))
+
+
+def test_workers_get_the_env_vars_that_are_not_stored(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def start() -> Any:
+        task = ray.remote(runtime_env={"env_vars": {"SHOP_KEY": own}})(both_keys)
+        return cluster.map("env_vars", task, [0, 1], errors="return", timeout=120)
+
+    def both_keys(fails: int) -> str:
+        assert not fails
+        return (os.environ["JOB_KEY"] + os.environ["SHOP_KEY"])[::-1]
+
+    of_job, own = secrets.token_hex(), secrets.token_hex()
+    job = json.dumps({"env_vars": {"JOB_KEY": of_job, "SHOP_REGION": "north-7"}}).encode()
+    monkeypatch.setattr(arguments, "job_environment", lambda hidden: job)
+    assert next(iter(start())) == (of_job + own)[::-1]
+    stored = stored_values(cluster)
+    assert b"north-7" in stored and of_job.encode() not in stored and own.encode() not in stored
+
+    with monkeypatch.context() as patch:  # as in a new Ray
+        patch.setattr(ray_options, "share_variables", lambda values: "lost")
+        cluster.job("env_vars").watch(timeout=120)
+        (waiting := start()).retry()
+    eventually(lambda: "JOB_KEY, SHOP_KEY in env_vars" in waiting.progress().trouble, within_s=60)
+    assert start().watch(timeout=120).failed == 1
+
+
+def test_a_durable_actor_gets_the_env_vars_that_are_not_stored(cluster: Cluster) -> None:
+    key = secrets.token_hex()
+
+    @raycons.durable(cluster="variables", runtime_env={"env_vars": {"SHOP_KEY": key}})
+    class Shop:
+        def read(self) -> tuple[str, bool]:
+            return os.environ["SHOP_KEY"][::-1], isinstance(self, Shop)
+
+    def restart() -> Any:
+        kill_program("variables", "shop")
+        eventually(lambda: "shop" not in running_programs("variables"))
+        return ray.get(find_host("variables", "shop").__ray_ready__.remote(), timeout=120)
+
+    expected = key[::-1], True
+    assert ray.get(Shop.options(name="shop").remote().read.remote(), timeout=120) == expected
+    restart()
+    assert ray.get(Shop.options(name="shop").remote().read.remote(), timeout=120) == expected
+    assert key.encode() not in stored_values(cluster)
+    _internal_kv_del(b"", del_by_prefix=True, namespace=variables._NAMESPACE)
+    with pytest.raises(raycons.BadArgument, match="SHOP_KEY in env_vars was lost"):
+        restart()
+    assert ray.get(Shop.options(name="shop").remote().read.remote(), timeout=120) == expected
