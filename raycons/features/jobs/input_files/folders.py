@@ -2,7 +2,6 @@
 
 import contextlib
 import functools
-import logging
 import os
 import stat
 from collections import defaultdict
@@ -12,8 +11,6 @@ from pathlib import PurePath
 from raycons.errors import FileChanged, FileUnreachable
 from raycons.features.jobs.input_files.patterns import Pattern, Positions
 from raycons.features.jobs.input_files.versions import Version
-
-logger = logging.getLogger(__name__)
 
 
 def find(path: str) -> Version | None:
@@ -27,10 +24,7 @@ def find(path: str) -> Version | None:
 
 def walk(pattern: Pattern) -> Iterator[Version]:
     """The files that match. A folder that cannot be read raises: its files have not vanished."""
-    broken: list[str] = []  # their targets may lie on a volume that is not mounted
-    yield from _walk(pattern, pattern.root, pattern.start, (), broken)
-    if broken:
-        logger.warning("skipping broken symbolic links, such as %s", min(broken))
+    return _walk(pattern, pattern.root, pattern.start, ())
 
 
 def without_aliases(files: Iterable[Version]) -> list[Version]:
@@ -59,7 +53,6 @@ def _walk(
     folder: str,
     positions: Positions,
     parents: tuple[tuple[int, int], ...],
-    broken: list[str],
 ) -> Iterator[Version]:
     with _errors(folder):
         try:
@@ -72,12 +65,15 @@ def _walk(
         for entry in entries:
             if entry.is_dir():
                 if inside := pattern.enter(positions, entry.name):
-                    yield from _walk(pattern, entry.path, inside, (*parents, identity), broken)
+                    yield from _walk(pattern, entry.path, inside, (*parents, identity))
             elif pattern.accepts(positions, entry.name):
                 if file := find(entry.path):
                     yield file
                 elif entry.is_symlink() and not os.path.exists(entry.path):
-                    broken.append(entry.path)
+                    raise FileUnreachable(
+                        f"{entry.path} is a broken link to {os.readlink(entry.path)}: mount or "
+                        "restore its target, or delete the link"
+                    )
 
 
 class Reader:

@@ -175,17 +175,17 @@ class TestBucket(Rules):
         assert [each.path for each in raycons.files(url)] == [f"{url}/x/y/a"]
 
 
-def test_relative_paths_and_links(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_relative_paths_and_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path / "real/a", "1")
     (tmp_path / "in").mkdir()
     for name, target in (("linked", "real"), ("up", "in"), ("broken", "gone")):
         (tmp_path / "in" / name).symlink_to(tmp_path / target)
     os.mkfifo(tmp_path / "in/pipe")
     monkeypatch.chdir(tmp_path)
+    with pytest.raises(FileUnreachable, match=r"in/broken is a broken link to .*gone"):
+        raycons.files("in")
+    os.unlink("in/broken")
     assert [each.path for each in raycons.files(Path("in"))] == [f"{tmp_path}/in/linked/a"]
-    assert caplog.messages == [f"skipping broken symbolic links, such as {tmp_path}/in/broken"]
     assert list(asyncio.run(raycons.aio.files("in"))) == list(raycons.files("in"))
     with pytest.raises(BadArgument, match="contains only other files, such as linked/a"):
         raycons.files("in/*.pdf")

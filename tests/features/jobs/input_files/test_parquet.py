@@ -79,19 +79,27 @@ def test_partitions_are_columns(tmp_path: Path) -> None:
         read(tmp_path, ["txt"])
 
 
-def test_what_lies_beside_the_tables_is_left_out(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_what_lies_beside_the_tables_is_left_out(tmp_path: Path) -> None:
     for name in ("000000_0", "A.PARQUET", "b.snappy.parquet", "c.parquet.gzip"):
         pq.write_table(pa.table({"n": [1]}), tmp_path / name)
-    for name in ("_SUCCESS", ".A.PARQUET.crc", "README.md", "LICENSE"):
+    for name in ("_SUCCESS", ".A.PARQUET.crc", "README.md", "LICENSE", "SHA256SUMS.txt"):
         write(tmp_path / name, "no table")
     write(tmp_path / "empty.parquet", "")
     assert read(tmp_path) == [{"n": 1}] * 4
-    assert "2 files" in caplog.text and "README.md" in caplog.text
     for source in (tmp_path / "*.md", [tmp_path / "A.PARQUET", tmp_path / "README.md"]):
         with pytest.raises(BadArgument, match=r"README\.md is not a table"):
             list_tables(source)  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("other", ["june.txt", "july.csv.zip", "2026/august", "licenses.xlsx"])
+def test_a_folder_with_files_that_cannot_be_read_is_refused(tmp_path: Path, other: str) -> None:
+    write(tmp_path / "may.csv", "id\n1\n")
+    write(tmp_path / other, "id\n2\n")
+    write(tmp_path / "upload.done", "")
+    for source in (tmp_path, tmp_path / "**"):
+        with pytest.raises(BadArgument, match=f"would leave out <1 file: .*{other}>") as error:
+            list_tables(source)
+        assert read(str(error.value).split("'")[-2]) == [{"id": 1}]
 
 
 @pytest.mark.parametrize("damage", ["cut", "page", "other"])

@@ -1,15 +1,13 @@
 """The format and the compression of a file, by its name; which files are tables."""
 
 import importlib.util
-import logging
+import re
 from typing import Literal
 
 from raycons.errors import BadArgument, Unsupported
 from raycons.features.jobs.input_files.file import File
 from raycons.features.jobs.input_files.listing import Files, Source, files, in_given_order
 from raycons.features.jobs.input_files.tables.lakehouses import check_loose
-
-logger = logging.getLogger(__name__)
 
 Format = Literal["parquet", "jsonl", "csv"]
 
@@ -26,6 +24,13 @@ _FORMATS: dict[str, Format] = {
 _COMPRESSIONS = ("gz", "gzip", "bz2", "xz", "zst", "zstd", "lz4")
 # Hugging Face writes these next to the data.
 _DESCRIPTIONS = ("dataset_info.json", "dataset_infos.json", "dataset_dict.json")
+# Files that describe a dataset, and have none of its rows.
+_COMPANION = re.compile(
+    r"(readme|licen[cs]e|copying|notice|citation|authors|changelog|(md5|sha\d+|check)sums?)"
+    r"([-_.]\w+)??(\.(md|txt|rst|html|pdf|cff|bib))?|manifest|(metadata|schema)\.ya?ml"
+    r"|.*\.(md5|sha\d+|dvc|csv\.metadata)",
+    re.IGNORECASE,
+)
 EXPECTED = (
     "expected .parquet, .jsonl, .json, .csv or .tsv (text may be compressed as .gz, .bz2, .xz, "
     ".zst or .lz4)"
@@ -62,7 +67,7 @@ def format_of(file: File) -> Format | None:
 def list_tables(source: Source, timeout: float | None = None) -> Files:
     """As `raycons.files`, without what lies beside the tables of a folder, such as a README.
 
-    Raises BadArgument if there is no table, and Unsupported without pyarrow.
+    Raises BadArgument if any other file is no table, and Unsupported without pyarrow.
     """
     require_pyarrow()
     if any(hasattr(type(source), name) for name in ("columns", "column_names")):
@@ -86,8 +91,15 @@ def list_tables(source: Source, timeout: float | None = None) -> Files:
             f"{(named or others)[0]} is not a table: {EXPECTED}. For other files, use "
             "cluster.map with raycons.files"
         )
-    if others:
-        logger.warning("skipping files that are not tables: %r", Files(others))
+    if unread := [
+        it for it in others if it.size and it not in described and not _COMPANION.fullmatch(it.name)
+    ]:
+        root = next(it.root for it in found.patterns if Files((), [it]).matches(unread[0].path))
+        suffix = "".join(tables[0].name.rpartition(".")[1:]) * ("." in tables[0].name)
+        raise BadArgument(
+            f"the job would leave out {Files(unread)!r}: {EXPECTED}. Convert or rename such files, "
+            f"or select the others with a list or a pattern, such as {f'{root}/**/*{suffix}'!r}"
+        )
     return Files(tables, found.patterns)
 
 

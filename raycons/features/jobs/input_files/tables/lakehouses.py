@@ -51,7 +51,7 @@ def check_loose(found: Files, parquet_files: Iterable[File]) -> list[File]:
             statistics = [it for it in others if it.path.startswith(f"{table}/metadata/")]
             if others != statistics or not _is_append_only(table, versions):
                 raise _refusal(table, *_ICEBERG)
-            metadata += versions + statistics
+            metadata += _list(table, "metadata", "*")
     return metadata
 
 
