@@ -24,7 +24,7 @@ from raycons.features.jobs.input_files.tables.reading import (
     read_shard,
     with_column_types,
 )
-from raycons.features.jobs.input_files.tables.shards import Rows, Shard
+from raycons.features.jobs.input_files.tables.shards import ReadPlan, Rows, Shard
 from tests.features.jobs.input_files.tables import read, rows_of, write
 
 ROWS = [
@@ -120,6 +120,45 @@ def test_types_lose_nothing(tmp_path: Path, cells: str, values: list[Any]) -> No
     content = "".join(f"{cell};x\n" for cell in ["a", *cells.split()])
     found = [row["a"] for row in read(write(tmp_path / "a.csv", content))]
     assert found == values and list(map(type, found)) == list(map(type, values))
+
+
+@pytest.mark.parametrize(
+    ("content", "values"),
+    [
+        ("a;b\n1.200;0,5\n950;1\n", ["1.200", "950"]),
+        ("a;b\n1.200;0,5\n1.5;1\n", ["1.200", "1.5"]),
+        ("a;b\n1.200;x\n950;y\n", ["1.200", "950"]),
+        ("a\tb\n1.200\t0,5\n950\t1\n", ["1.200", "950"]),
+        ("a;b\n1,200;0.5\n950;1\n", ["1,200", "950"]),
+        ("a;b\n1,200;0,5\n950;1\n", [1.2, 950]),
+        ("a;b\n1,200;x\n950;y\n", [1.2, 950]),
+        ("a;b\n1.200;x\n0.125;y\n", [1.2, 0.125]),
+        ("a,b\n1.200,x\n950,y\n", [1.2, 950]),
+    ],
+)
+def test_an_ambiguous_number_stays_text(tmp_path: Path, content: str, values: list[Any]) -> None:
+    assert [row["a"] for row in read(write(tmp_path / "a.csv", content))] == values
+
+
+@pytest.mark.parametrize(
+    ("first", "given"), [("950", {}), ("9,5", {}), ("1.200", {"a": float}), ("1.200", {"a": int})]
+)
+def test_an_ambiguous_number_fits_no_numeric_column(
+    tmp_path: Path, first: str, given: dict[str, type]
+) -> None:
+    file = write(tmp_path / "a.csv", f"a;b\n{first};0,5\n")
+    plan = plan_reading(list_tables(file), column_types=given)
+    good, bad = read(write(file, "a;b\n7;1,250\n1.000;1\n"), plan=plan)
+    assert good == {"a": 7, "b": 1.25} and "'1.000' does not fit" in bad
+
+
+def test_a_job_of_an_earlier_release_keeps_its_numbers(tmp_path: Path) -> None:
+    file = write(tmp_path / "a.csv", "a;b;c\n1.200;0,5;1.000\n")
+    types = pa.schema({"a": pa.float64(), "b": pa.float64(), "c": pa.string()})
+    plan = with_column_types(
+        ReadPlan(1 << 20, csv_types=types.serialize().to_pybytes()), {"c": int}
+    )
+    assert read(file, plan=plan) == [{"a": 1.2, "b": 0.5, "c": 1}]
 
 
 def test_all_files_of_a_job_have_the_same_types(tmp_path: Path) -> None:

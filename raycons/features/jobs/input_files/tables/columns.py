@@ -20,6 +20,9 @@ from raycons.util.formatting import brief
 Types = dict[str, pa.Field]
 
 _GIVEN = {b"given": b""}  # marks the types that the user has chosen
+# The marks that may separate thousands in a file with semicolons, where `1.200` then fits no
+# number. Jobs that began under 0.10.0 or earlier lack this key.
+THOUSANDS = b"thousands"
 _MISSING = ["", "NA", "N/A", "n/a", "#N/A", "NaN", "nan", "NULL", "null", "None", "\\N"]
 _WHOLE = r"-?(0|[1-9]\d*)"
 # Long runs of digits, and those after a plus, are ids and telephone numbers.
@@ -83,15 +86,29 @@ def given_types(column_types: Mapping[str, Any]) -> Types:
         ) from None
 
 
+def overridden(inferred: Types, given: Types) -> Types:
+    """The user's types in place of inferred ones. They don't settle what `1.200` means."""
+    types = inferred | given
+    for name in inferred.keys() & given.keys():
+        if (marks := (inferred[name].metadata or {}).get(THOUSANDS)) is not None:
+            types[name] = given[name].with_metadata(given[name].metadata | {THOUSANDS: marks})
+    return types
+
+
 def convert(cells: pa.ChunkedArray, field: pa.Field, *, decimal_comma: bool) -> pa.ChunkedArray:
     """The cells of a CSV column as values of its type; raises Malformed, about the first cell."""
     kind = field.type
     if pa.types.is_string(kind) or pa.types.is_large_string(kind):
         return cells.cast(kind)
+    metadata = field.metadata or {}
+    if decimal_comma and THOUSANDS in metadata:
+        marks = ".," if pa.types.is_integer(kind) else metadata[THOUSANDS].decode()
+        if cell := marks and ambiguous_cell(cells, marks):
+            raise Malformed(misfit(field, cell))
     values = _values(cells, decimal_comma=decimal_comma)
     if pa.types.is_integer(kind):  # pandas writes 7.0 in a column with missing values
         values = pc.replace_substring_regex(values, r"^(-?\d+)\.0*$", r"\1")
-    converted = _cast(values, kind, is_strict=field.metadata != _GIVEN)
+    converted = _cast(values, kind, is_strict=b"given" not in metadata)
     if converted is None:
         raise Malformed(misfit(field, cells[0].as_py()))
     return converted
@@ -113,6 +130,22 @@ def fitting_types(
         for kind in kinds
         if all(_cast(some, kind, is_strict=True) is not None for some in (values[:1], values))
     ]
+
+
+def ambiguous_cell(cells: pa.ChunkedArray, marks: str) -> str | None:
+    """The first cell in which one of these marks may separate either thousands or decimals."""
+    found = cells.filter(_is_grouped(cells, marks))
+    return found[0].as_py() if len(found) else None
+
+
+def has_decimals(cells: pa.ChunkedArray, mark: str) -> bool:
+    """Whether some cell is a number in which this mark can only precede decimals."""
+    numbers = cells.filter(pc.match_substring_regex(cells, rf"^\s*[-+]?\d*[{mark}]\d+\s*$"))
+    return not pc.all(_is_grouped(numbers, mark), min_count=0).as_py()
+
+
+def _is_grouped(cells: pa.ChunkedArray, marks: str) -> pa.ChunkedArray:
+    return pc.match_substring_regex(cells, rf"^\s*[-+]?[1-9]\d{{0,2}}[{marks}]\d{{3}}\s*$")
 
 
 def odd_cell(cells: pa.ChunkedArray, *, decimal_comma: bool) -> str | None:

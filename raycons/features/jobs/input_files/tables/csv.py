@@ -12,11 +12,14 @@ from raycons.features.jobs.input_files.file import File
 from raycons.features.jobs.input_files.tables import records
 from raycons.features.jobs.input_files.tables.columns import (
     INFERRED,
+    THOUSANDS,
     Types,
+    ambiguous_cell,
     as_text,
     columns_to_read,
     convert,
     fitting_types,
+    has_decimals,
     odd_cell,
 )
 from raycons.features.jobs.input_files.tables.headers import Header, find_header
@@ -207,6 +210,7 @@ class Inference:
         self._notes: list[str] = []
         self._assumed: dict[frozenset[str], str] = {}  # by names; "": some file confirms them
         self._fitting: dict[str, list[pa.DataType] | None] = {}  # None: no value was seen
+        self._decimals: set[tuple[str, str]] = set()  # columns, with marks that precede decimals
 
     @property
     def notes(self) -> list[str]:
@@ -216,8 +220,12 @@ class Inference:
     @property
     def types(self) -> Types:
         """The types so far."""
-        fitting = self._fitting.items()
-        return {name: pa.field(name, kinds[0] if kinds else pa.string()) for name, kinds in fitting}
+        types = {}
+        for name, kinds in self._fitting.items():
+            marks = "".join(mark for mark in ".," if (name, mark) not in self._decimals)
+            kind = kinds[0] if kinds else pa.string()
+            types[name] = pa.field(name, kind, metadata={THOUSANDS: marks})
+        return types
 
     def add(self, file: CsvFile, size_bytes: int) -> None:
         """Add so many first bytes of a file to the sample."""
@@ -232,11 +240,39 @@ class Inference:
             )
         self._fitting = dict.fromkeys(file.names) | self._fitting
         parser = CsvParser(file, {name: pa.field(name, pa.string()) for name in file.names})
+        chunks: dict[str, list[pa.Array]] = {name: [] for name in file.names}
         for some in records.sample(file, size_bytes):
             tables = [each.table for each in records.parse(parser, some) if isinstance(each, Rows)]
             for name in file.names if tables else ():
                 cells = pa.chunked_array([each for table in tables for each in table[name].chunks])
                 self._narrow(file, name, cells)
+                chunks[name] += cells.chunks
+        self._check_marks(file, {k: pa.chunked_array(v, pa.string()) for k, v in chunks.items()})
+
+    def _check_marks(self, file: CsvFile, columns: dict[str, pa.ChunkedArray]) -> None:
+        """Make text of the columns in which `1.200` or `1,200` may mean 1200."""
+
+        @functools.cache
+        def in_file(mark: str) -> bool:
+            return any(has_decimals(cells, mark) for cells in columns.values())
+
+        for name, cells in columns.items():
+            is_real = (self._fitting[name] or [])[:1] == [pa.float64()]
+            dotted = ambiguous_cell(cells, ".") if is_real else None
+            if file.has_decimal_comma:
+                cell = dotted if dotted and (in_file(",") or not has_decimals(cells, ".")) else None
+                if in_file(".") and not in_file(","):
+                    cell = cell or (ambiguous_cell(cells, ",") if is_real else None)
+                else:
+                    self._decimals.add((name, ","))
+                if not in_file(",") and (dotted or has_decimals(cells, ".")):
+                    self._decimals.add((name, "."))
+            else:
+                cell = dotted if dotted and not has_decimals(cells, ".") and in_file(",") else None
+            if cell:
+                self._fitting[name] = []
+                reason = f"{brief(cell)} may have either decimals or a thousands separator"
+                self._notes.append(as_text(file.file, name, reason))
 
     def _narrow(self, file: CsvFile, name: str, cells: pa.ChunkedArray) -> None:
         before, comma = self._fitting[name], file.has_decimal_comma

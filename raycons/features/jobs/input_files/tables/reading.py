@@ -15,7 +15,12 @@ from raycons.errors import FileChanged, FileDamaged, FileUnreachable
 from raycons.features.jobs.input_files.file import File, open_with
 from raycons.features.jobs.input_files.ranges import BlockReader, RangeReader
 from raycons.features.jobs.input_files.tables import csv, jsonl, parquet, records
-from raycons.features.jobs.input_files.tables.columns import decode_types, encode_types, given_types
+from raycons.features.jobs.input_files.tables.columns import (
+    decode_types,
+    encode_types,
+    given_types,
+    overridden,
+)
 from raycons.features.jobs.input_files.tables.counting import count_records, index_parts
 from raycons.features.jobs.input_files.tables.csv import CsvFile
 from raycons.features.jobs.input_files.tables.formats import format_of
@@ -94,7 +99,7 @@ def with_column_types(plan: ReadPlan, column_types: Mapping[str, Any] | None) ->
     given = given_types({} if column_types is None else column_types)
     return replace(
         plan,
-        csv_types=encode_types(decode_types(plan.csv_types) | given),
+        csv_types=encode_types(overridden(decode_types(plan.csv_types), given)),
         json_types=encode_types(decode_types(plan.json_types) | given),
     )
 
