@@ -18,11 +18,13 @@ from raycons.features.transactions.recovery_connection import RecoveryConnection
 
 # Only the role that prepared a transaction may finish it; "" is the role of this connection.
 # Programs that share a login may choose different roles, and the login can switch to each of them.
+# From PostgreSQL 16 on, a role can be a member of another one without that right.
 LIST = """
     SELECT gid, extract(epoch FROM clock_timestamp() - prepared),
         CASE owner WHEN current_user THEN '' ELSE quote_ident(owner) END
     FROM pg_prepared_xacts
-    WHERE database = current_database() AND pg_has_role(session_user, owner, 'MEMBER')
+    WHERE database = current_database() AND pg_has_role(session_user, owner,
+        CASE WHEN current_setting('server_version_num')::int < 160000 THEN 'MEMBER' ELSE 'SET' END)
 """
 
 

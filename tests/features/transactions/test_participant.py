@@ -91,6 +91,24 @@ def test_a_role_that_lasts_only_as_long_as_the_transaction(
         assert not connection.execute("SELECT FROM pg_prepared_xacts").fetchall()
 
 
+def test_the_resolver_leaves_the_parts_of_a_role_that_it_cannot_set(server: PostgresServer) -> None:
+    with psycopg.connect(server.dsn, autocommit=True) as admin:
+        if admin.info.server_version < 160000:
+            pytest.skip("before PostgreSQL 16, every member can set its role")
+        admin.execute("CREATE ROLE north; CREATE ROLE south; CREATE ROLE app LOGIN IN ROLE south")
+        admin.execute("GRANT north TO app WITH SET FALSE")
+        for role in ("north", "south"):
+            admin.execute(f"SET ROLE {role}".encode())
+            admin.execute(f"BEGIN; PREPARE TRANSACTION '{role}'".encode())
+
+    async def resolve() -> None:
+        resolver = Postgres(f"{server.dsn} user=app")
+        assert [each.name for each in await resolver.prepared()] == ["south"]
+        await resolver.close()
+
+    asyncio.run(resolve())
+
+
 def test_the_resolver_finishes_the_parts_of_every_role_of_its_login(server: PostgresServer) -> None:
     north, south = (f"{server.dsn} user=app options='-c role={it}'" for it in ("north", "south"))
     with psycopg.connect(server.dsn, autocommit=True) as admin:
