@@ -6,6 +6,11 @@
 #   aws ssm get-parameters --region us-west-2 --query 'Parameters[0].Value' --output text --names \
 #     /aws/service/canonical/ubuntu/server/26.04/stable/current/amd64/hvm/ebs-gp3/ami-id
 #
+# Create the hosts' roles, once per account:
+#
+#   aws cloudformation deploy --region us-west-2 --stack-name raycons --capabilities CAPABILITY_IAM \
+#     --template-file deploy/aws-roles.yaml
+#
 # Then:
 #
 #   export RAY_AUTH_MODE=token; ray get-auth-token --generate     # once
@@ -41,6 +46,7 @@ available_node_types:
     node_config: &machine
       InstanceType: m7i.xlarge
       ImageId: IMAGE                  # fill in: see above
+      IamInstanceProfile: {Name: raycons-head}
       BlockDeviceMappings:
         - DeviceName: /dev/sda1
           Ebs: {VolumeType: gp3, VolumeSize: 100, DeleteOnTermination: false}
@@ -49,7 +55,9 @@ available_node_types:
     max_workers: 2
     resources: {}
     labels: {ray.io/node-group: worker}   # autoscaler v1 doesn't tell a host its type
-    node_config: *machine
+    node_config: &worker
+      <<: *machine
+      IamInstanceProfile: {Name: raycons-worker}
   # To keep benchmark clients off the members' hosts, uncomment this fourth host, and call
   # sweep(hosts=4, processes=4). Any of the four may get the clients, so they are of one type.
   # clients:
@@ -57,14 +65,14 @@ available_node_types:
   #   max_workers: 1
   #   resources: {}
   #   labels: {ray.io/node-group: clients}
-  #   node_config: *machine
+  #   node_config: *worker
   spot:                               # for maps and other work; they don't hold replicas
     min_workers: 0
     max_workers: 8
     resources: {}
     labels: {ray.io/market-type: spot}
     node_config:
-      <<: *machine
+      <<: *worker
       InstanceMarketOptions: {MarketType: spot}
       BlockDeviceMappings:
         - DeviceName: /dev/sda1
@@ -83,7 +91,7 @@ initialization_commands:
 
 setup_commands:
   - python3.14 -m venv ~/raycons-venv
-  - ~/raycons-venv/bin/pip install --quiet -c ~/raycons/constraints.txt ~/raycons[archive,metrics] pandas
+  - ~/raycons-venv/bin/pip install --quiet -c ~/raycons/constraints.txt ~/raycons[data,metrics] pandas
   # Puts `ray` on the PATH of interactive shells, because `ray down` runs `ray stop` in one.
   - grep -qs raycons/deploy/ray.env ~/.bashrc || echo '. ~/raycons/deploy/ray.env' >> ~/.bashrc
 

@@ -9,7 +9,7 @@ from typing import Any
 from tests.deploy.launcher import HOSTS, LAPTOP, Machines
 
 REGION = "us-west-2"
-ROLE = "ray-autoscaler-v1"  # Ray makes it if it is missing, and then waits for half a minute
+ROLES = "raycons-head", "raycons-worker"  # see deploy/aws-roles.yaml
 
 # A host has a new public address after each start, but keeps the private one, and its disk.
 _APPEAR = f"""#!{sys.executable}
@@ -52,9 +52,10 @@ class Cloud(Machines):
         }
         self.ec2: Any = boto3.resource("ec2", **given)
         iam: Any = boto3.client("iam", **given)
-        iam.create_role(RoleName=ROLE, AssumeRolePolicyDocument="{}")
-        iam.create_instance_profile(InstanceProfileName=ROLE)
-        iam.add_role_to_instance_profile(InstanceProfileName=ROLE, RoleName=ROLE)
+        for role in ROLES:
+            iam.create_role(RoleName=role, AssumeRolePolicyDocument="{}")
+            iam.create_instance_profile(InstanceProfileName=role)
+            iam.add_role_to_instance_profile(InstanceProfileName=role, RoleName=role)
 
     def hosts(self) -> dict[str, str]:
         """The state of each host, by its private address."""

@@ -62,10 +62,28 @@ def test_ray_knows_the_options_that_it_is_started_with(text: str) -> None:
 
 
 def test_the_head_can_start_workers_with_what_it_may_ask() -> None:
-    """The role that Ray gives it may not read the parameter store, which resolves image names."""
+    """Its role may not read the parameter store, which resolves image names."""
     prepared = prepare_config(yaml.safe_load((ROOT / "cluster.yaml").read_text()))
     for kind in prepared["available_node_types"].values():
         assert not kind["node_config"]["ImageId"].startswith("resolve:")
+
+
+def test_all_hosts_can_read_tables_in_a_private_bucket() -> None:
+    prepared = prepare_config(yaml.safe_load((ROOT / "cluster.yaml").read_text()))
+    assert any("raycons[data," in line for line in prepared["setup_commands"])
+    resources = yaml.safe_load((ROOT / "deploy/aws-roles.yaml").read_text())["Resources"]
+    parts = {name: it["Properties"] for name, it in resources.items()}
+    by_profile = {
+        it["InstanceProfileName"]: it["Roles"][0]["Ref"] for it in parts.values() if "Roles" in it
+    }
+    roles = {
+        name: by_profile[kind["node_config"]["IamInstanceProfile"]["Name"]]
+        for name, kind in prepared["available_node_types"].items()
+    }
+    assert all("AmazonS3" in str(parts[it]["ManagedPolicyArns"]) for it in roles.values())
+    [passing] = parts[roles.pop("head")]["Policies"][0]["PolicyDocument"]["Statement"]
+    assert passing["Action"] == "iam:PassRole"  # or it could not launch them
+    assert {*roles.values()} == {passing["Resource"]["Fn::GetAtt"][0]}
 
 
 def test_it_installs_the_pinned_versions_and_no_others(text: str) -> None:
