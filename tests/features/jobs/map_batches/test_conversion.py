@@ -6,6 +6,7 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import numpy as np
 import pandas as pd
@@ -19,6 +20,7 @@ from raycons.errors import GiveUp
 from raycons.features.jobs.input_files.file import File
 from raycons.features.jobs.map_batches.core.contract import Computed, SchemaConflict
 from raycons.features.jobs.map_batches.core.format import Failure, Footer, Round
+from raycons.features.jobs.map_batches.output import nested_types
 from raycons.features.jobs.map_batches.output.parquet import ParquetCodec, as_stored
 from raycons.features.jobs.map_batches.running.calls import CallOptions
 from raycons.features.jobs.map_batches.running.conversion import BatchFormat, from_batch, to_batch
@@ -265,6 +267,13 @@ def test_vectors_with_gaps_become_lists_which_any_pyarrow_reads(
     found = stored(gap, {"x": column}, gap)["x"]
     assert found.to_pylist() == [None, value, None] and "fixed" not in str(found.type)
     assert "fixed" in str(stored({"x": []}, {"x": column}, {"y": []}, {})["x"].type)
+
+
+def test_the_check_of_pyarrow_uses_none_of_its_threads() -> None:
+    """One that prefetches releases Python's bytes later, perhaps while the program exits."""
+    with mock.patch.object(pq, "ParquetFile") as opened:
+        nested_types._reads_null_vectors.__wrapped__()
+    assert opened.call_args.kwargs == {"pre_buffer": False}
 
 
 def test_an_older_pyarrow_writes_no_null_vector(monkeypatch: pytest.MonkeyPatch) -> None:

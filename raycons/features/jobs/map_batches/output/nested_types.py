@@ -84,7 +84,8 @@ def _reads_null_vectors() -> bool:
     sink = io.BytesIO()
     try:
         pq.write_table(pa.table({"x": pa.array([None, [1, 2]], pa.list_(pa.int8(), 2))}), sink)
-        pq.ParquetFile(sink).read(use_threads=False)
+        # A thread that prefetches needs the GIL afterward, which hangs a program that is exiting.
+        pq.ParquetFile(sink, pre_buffer=False).read(use_threads=False)
     except pa.ArrowException:
         return False
     return True
