@@ -52,6 +52,8 @@ def measure(tree: Path, examples: Path, words: Sequence[str]) -> dict[str, Outco
     try:
         # Only the package comes from that tree. The programs are the same for both versions.
         (home / "raycons").symlink_to(tree / "raycons")
+        # With this file, Ray doesn't query the clouds' metadata services, as old releases would.
+        (home / "ray_bootstrap_config.yaml").write_text("{}")
         paths = os.pathsep.join(map(str, (home, ROOT, ROOT / "tests/forked_workers")))
         environment = suite_environment(home, os.environ) | {"PYTHONPATH": paths}
         environment["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # only loopback, on Linux too
