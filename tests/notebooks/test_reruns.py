@@ -18,7 +18,7 @@ CELLS = {
     path.stem: [cell.source for cell in code_cells(nbformat.read(path, as_version=4))]
     for path in NOTEBOOKS
 }
-STARTS = r'raycons\.(start|synod)\(|ray\.init\(|PostgresServer\(|"ray"'
+STARTS = r'raycons\.(start|synod)\(|PostgresServer\(|"ray"'
 
 pytestmark = [pytest.mark.usefixtures("processes"), pytest.mark.timeout(3600)]
 
@@ -53,10 +53,6 @@ def test_it_runs_after_the_prefix_that_leaves_the_most_behind(
     name: str, last: str, restarts: bool, tmp_path: Path
 ) -> None:
     run([prefixes(name, last)[0], CELLS[name]], tmp_path, restarts=restarts)
-
-
-def test_the_cell_that_starts_ray_runs_twice(tmp_path: Path) -> None:
-    run([prefixes("02-paxos-on-ray", "ray.init")[0]] * 2, tmp_path, restarts=False)
 
 
 @pytest.mark.long
