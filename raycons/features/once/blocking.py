@@ -7,8 +7,10 @@ from typing import Any, overload
 
 from raycons.errors import BadArgument, RayconsError
 from raycons.features.locks.blocking import Lock
+from raycons.features.once.arguments import digest_arguments
 from raycons.features.once.handle import (
     LOST,
+    StepCall,
     StepResult,
     StepResultStore,
     check_not_own_result,
@@ -58,13 +60,15 @@ class Once(NotPicklable):
 
         If a step has run under this name, this returns its result instead. A step that raises has
         no result, and runs again the next time. Raises BadArgument if the result is from another
-        function.
+        function, or from other arguments. Only plain data is compared: numbers, strings, paths,
+        dates and containers of them.
         """
         function = unwrap_task(step)
+        call = StepCall(function, digest_arguments(function, arguments, named))
         finished: list[Any] = []  # the result, until it is stored
         outer = (*self._outer, *running_steps())
         while True:
-            found = self._find(name, function, finished)
+            found = self._find(name, call, finished)
             if found is not None:
                 return found.value()
             if any(run.name == name for run in outer):
@@ -75,7 +79,7 @@ class Once(NotPicklable):
             failed: RayconsError | None = None
             try:
                 with lock:
-                    if self._find(name, function, finished) is not None:
+                    if self._find(name, call, finished) is not None:
                         continue
                     token, run = lock.token, RunningStep(lock.claim.cluster, name, lock.token)
                     try:
@@ -85,7 +89,7 @@ class Once(NotPicklable):
                     except LOST as error:  # of a lock that the step itself held
                         failed = error
                         raise
-                    self._store_result(name, function, finished[0], lock, token)
+                    self._store_result(name, call, finished[0], lock, token)
                     return finished[0]
             except LOST:
                 if failed is not None:
@@ -118,21 +122,19 @@ class Once(NotPicklable):
     forget = delete
     """@private The former name."""
 
-    def _find(self, name: str, step: Callable[..., Any], finished: list[Any]) -> StepResult | None:
+    def _find(self, name: str, call: StepCall, finished: list[Any]) -> StepResult | None:
         """The stored result; with a finished one, wait until the cluster answers."""
 
         def find(client: AsyncClient) -> Coroutine[Any, Any, StepResult | None]:
-            find = partial(StepResultStore(client).find, name, step)
+            find = partial(StepResultStore(client).find, name, call)
             return retry_until_served(find) if finished else find()
 
         return self._client.run(find)
 
-    def _store_result(
-        self, name: str, step: Callable[..., Any], answer: Any, lock: Lock, token: int
-    ) -> None:
+    def _store_result(self, name: str, call: StepCall, answer: Any, lock: Lock, token: int) -> None:
         self._client.run(
             lambda client: retry_until_served(
-                partial(StepResultStore(client).store, name, step, answer, lock, token)
+                partial(StepResultStore(client).store, name, call, answer, lock, token)
             )
         )
 

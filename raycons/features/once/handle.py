@@ -1,6 +1,6 @@
 """Steps that run only once: the result is stored under a name, and later calls return it.
 
-    raycons/once/NAME                  the function, and its result or the number of parts
+    raycons/once/NAME                  the call, and its result or the number of parts
     raycons/once/NAME/TOKEN/NUMBER     a part of a result that exceeds the limit for values
 
 One program runs a step under a lock, and others wait for its result. If that program dies before
@@ -11,7 +11,7 @@ the result is stored, the next one runs the step again, so effects outside rayco
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -20,6 +20,7 @@ from raycons.features.kv.fencing import Holdable
 from raycons.features.kv.handle import AsyncKv
 from raycons.features.kv.parts import get_parts, put_parts
 from raycons.features.locks.handles import AsyncLock, lock_claim_request
+from raycons.features.once.arguments import ArgumentDigests, differing_argument, digest_arguments
 from raycons.features.once.nesting import (
     RunningStep,
     RunningSteps,
@@ -59,6 +60,14 @@ class _StepRecord(msgspec.Struct, array_like=True):
     token: int = 0  # the fencing token in the keys of the parts
     parts: int = 0  # 0: `answer` has the whole result
     file: str = ""  # of the function
+    arguments: ArgumentDigests | None = None  # None: an earlier release has stored the record
+
+
+class StepCall(NamedTuple):
+    """What a stored result must be from."""
+
+    step: Callable[..., Any]
+    arguments: ArgumentDigests
 
 
 class StepResult:
@@ -92,20 +101,27 @@ class StepResultStore:
         self._part_bytes = client.settings.max_value_bytes
         self._settings = client.settings
 
-    async def find(self, name: str, step: Callable[..., Any]) -> StepResult | None:
-        """The result under `name`, if any; raises BadArgument if it is from another function."""
+    async def find(self, name: str, call: StepCall) -> StepResult | None:
+        """The result under `name`, if any; raises BadArgument if it is from another call."""
         key = self._key(name)
         found = await self._kv.get(key)
         if found is None:
             return None
         stored = msgspec.msgpack.decode(found, type=_StepRecord)
-        origin = origin_of(step)
+        origin = origin_of(call.step)
         if not origin.is_stored_as(stored.step, stored.file):
             raise BadArgument(
                 f"{name!r} is the name of {stored.step}, which has already run, but this is "
                 f"{origin}: choose another name for it"
             )
-        register_classes_of(step)
+        if stored.arguments is not None and (
+            argument := differing_argument(stored.arguments, call.arguments)
+        ):
+            raise BadArgument(
+                f"step {name!r} has already run with another value for argument {argument}: put "
+                f"the value in the step's name, or call cluster.once.delete({name!r}) first"
+            )
+        register_classes_of(call.step)
         parts = await get_parts(self._kv, key + b"/%d/" % stored.token, stored.parts)
         if parts is None:
             return None
@@ -113,7 +129,7 @@ class StepResultStore:
         return StepResult(name, stored.answer + parts)
 
     async def store(
-        self, name: str, step: Callable[..., Any], answer: Any, holding: Holdable, token: int
+        self, name: str, call: StepCall, answer: Any, holding: Holdable, token: int
     ) -> None:
         """Store a result atomically; raises LockLost."""
         try:
@@ -124,17 +140,19 @@ class StepResultStore:
                 "run again: have it return a picklable value"
             ) from error
         kv, key = self._kv, self._key(name)
-        origin = origin_of(step)
-        stored = _StepRecord(str(origin), data, file=origin.file)
-        if len(data) > self._part_bytes - 1024:  # the record has other fields
+        origin = origin_of(call.step)
+        stored = _StepRecord(str(origin), b"", file=origin.file, arguments=call.arguments)
+        if len(data) + len(msgspec.msgpack.encode(stored)) < self._part_bytes - 1024:
+            stored.answer = data
+        else:
             # First delete the parts that other programs left if they died here. Ours stay: this may
             # be a retry, and the record may already refer to them. "0" comes after "/".
             own = key + b"/%d" % token
             await kv.delete_range(start=key + b"/", end=own + b"/", holding=holding)
             await kv.delete_range(start=own + b"0", end=key + b"0", holding=holding)
             put = partial(kv.put, holding=holding)
-            count = await put_parts(put, own + b"/", data, self._part_bytes)
-            stored = _StepRecord(str(origin), b"", token, count, origin.file)
+            stored.token = token
+            stored.parts = await put_parts(put, own + b"/", data, self._part_bytes)
         await kv.put(key, msgspec.msgpack.encode(stored), holding=holding)
         await archived(self._client)
 
@@ -175,11 +193,13 @@ class AsyncOnce(NotPicklable):
 
         If a step has run under this name, this returns its result instead. A step that raises has
         no result, and runs again the next time. Raises BadArgument if the result is from another
-        function.
+        function, or from other arguments. Only plain data is compared: numbers, strings, paths,
+        dates and containers of them.
         """
         step = unwrap_task(step)
         finished: list[Any] = []  # the result, until it is stored
-        find = partial(self._answers.find, name, step)
+        call = StepCall(step, digest_arguments(step, arguments, named))
+        find = partial(self._answers.find, name, call)
         outer = (*self._outer, *running_steps())
         while True:
             found = await (retry_until_served(find) if finished else find())
@@ -204,7 +224,7 @@ class AsyncOnce(NotPicklable):
                         failed = error
                         raise
                     await retry_until_served(
-                        partial(self._answers.store, name, step, finished[0], lock, token)
+                        partial(self._answers.store, name, call, finished[0], lock, token)
                     )
                     return finished[0]
             except LOST:

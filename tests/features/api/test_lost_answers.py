@@ -93,8 +93,8 @@ def step_calls(cluster: AsyncCluster, draw: random.Random) -> list[Call]:
     def call(name: str) -> Call:
         if draw.random() < 0.3:
             return partial(cluster.once.delete, name)
-        result = draw.choice([None, draw.random(), draw.random()])
-        return partial(cluster.once, name, step, result, draw.random() < 0.4)
+        result, fails = draw.choice([None, draw.random(), draw.random()]), draw.random() < 0.4
+        return partial(cluster.once, name, lambda: step(result, fails))
 
     return [call(name) for name in "abc"]
 

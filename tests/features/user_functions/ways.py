@@ -95,7 +95,7 @@ def stepped(function: Any, inputs: Sequence[Any]) -> list[Any]:
     with blocking_client(Office()) as client:
         once = Once(client, "cluster")
         first = [once(str(each), function, each) for each in inputs]
-        assert [once(str(each), function, None) for each in inputs] == first, "as it was stored"
+        assert [once(str(each), function, object()) for each in inputs] == first, "as it was stored"
         return first
 
 

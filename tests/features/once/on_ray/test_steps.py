@@ -38,8 +38,14 @@ def note(path: Path, answer: object = None) -> object:
 
 def test_a_step_runs_once_and_its_first_answer_stays(cluster: Cluster, tmp_path: Path) -> None:
     trace = tmp_path / "trace"
-    for answer in ({"loss": 0.5}, "another"):
-        assert cluster.once("train/1", note, trace, answer) == {"loss": 0.5}
+    for _ in range(2):
+        assert cluster.once("train/1", note, trace, {"loss": 0.5}) == {"loss": 0.5}
+    with pytest.raises(raycons.BadArgument, match="another value for argument 2"):
+        cluster.once("train/1", note, trace, "another")
+    once = cluster.once.options(num_cpus=0)
+    assert ray.get(once.remote("train/1", note, trace, ray.put({"loss": 0.5}))) == {"loss": 0.5}
+    with pytest.raises(raycons.BadArgument, match="another value for argument 2"):
+        ray.get(once.remote("train/1", note, trace, "another"))
     assert trace.read_text() == "ran\n"
     assert cluster.once.forget("train/1")
     assert not cluster.once.forget("train/1")
@@ -177,7 +183,7 @@ def test_coroutines_can_be_steps(cluster: Cluster) -> None:
 
     async def main() -> list[int]:
         async with await aio.connect(cluster.name) as handle:
-            return [await handle.once("coroutine", step, answer) for answer in (1, 2)]
+            return [await handle.once("coroutine", step, 1) for _ in range(2)]
 
     assert asyncio.run(main()) == [1, 1]
 
