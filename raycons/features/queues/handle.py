@@ -3,7 +3,6 @@
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
 
 import asyncio
-import warnings
 from collections.abc import Callable, Iterable
 from datetime import timedelta
 from functools import partial
@@ -369,7 +368,7 @@ class AsyncQueue[V]:
             value: the value to pass to the worker. `item.tick` holds the scheduled time.
             name: the schedule's name. Defaults to `when` as a string. This replaces the queue's
                 schedule of the same name, so it is safe to call on every startup. Without a name,
-                it warns if the replaced schedule had a different value or zone.
+                it raises BadArgument if that schedule has a different value or zone.
             zone: the schedule's time zone, such as "Europe/Berlin".
             missed: how to handle ticks that are more than 10 s late, for example after the cluster
                 was stopped. "latest" enqueues the most recent one unless a later tick is on time,
@@ -384,21 +383,36 @@ class AsyncQueue[V]:
         terms = builder.enqueue_options(priority, 0.0, expires, kept=False)
         named = name_bytes("a schedule", name)
         data = await in_calling_thread(builder.encode_value, value)
-        fields = builder.label, named, rule.encode(), wall_us(), data, terms
-        try:
-            ticked: ScheduleState = await self._client.submit(ReplaceSchedule(*fields), timeout)
-        except errors.Unsupported:  # by a member of an earlier release
-            ticked = await self._client.submit(SetSchedule(*fields), timeout)
-        if isinstance(ticked, ScheduleReplaced) and not is_named:
-            if change := await in_calling_thread(
-                _describe_change, ticked, rule, data, builder.codec
-            ):
-                warnings.warn(
-                    f"schedule {name!r} of queue {self.name!r} has replaced one with {change}, "
-                    "which no longer ticks; to keep both, give each its own name=",
-                    RuntimeWarning,
-                    stacklevel=2,
+
+        async def check(old_rule: bytes, old_data: bytes) -> None:
+            compared = old_rule, old_data, rule, data, builder.codec
+            if change := await in_calling_thread(_describe_change, *compared):
+                raise errors.BadArgument(
+                    f"queue {self.name!r} already has a schedule {name!r} with {change}: pass "
+                    f"another name= to keep both, or name={name!r} to replace it"
                 )
+
+        async def store(new_rule: bytes, new_data: bytes) -> ScheduleState:
+            fields = builder.label, named, new_rule, wall_us(), new_data, terms
+            try:
+                state: ScheduleState = await self._client.submit(ReplaceSchedule(*fields), timeout)
+            except errors.Unsupported:  # by a member of an earlier release
+                state = await self._client.submit(SetSchedule(*fields), timeout)
+            return state
+
+        if not is_named:
+            question = ListSchedules(only=(builder.label, named))
+            found: SchedulesListed = await self._client.ask(question, timeout)
+            if found.value is not None:
+                await check(found.schedules[0].rule, found.value)
+        ticked = await store(rule.encode(), data)
+        if isinstance(ticked, ScheduleReplaced) and not is_named:
+            old = ticked.rule, data if ticked.value is None else ticked.value
+            try:
+                await check(*old)
+            except errors.BadArgument:  # another program has set it since, or the leader is older
+                await store(*old)
+                raise
         return rule.schedule(self.name, name, ticked.last_us)
 
     async def schedules(self, *, timeout: float | None = None) -> list[Schedule]:
@@ -455,16 +469,16 @@ def _schedule_name(name: Schedule | str) -> bytes:
 
 
 def _describe_change(
-    old: ScheduleReplaced, rule: ScheduleRule, data: bytes, codec: ValueCodec[Any]
+    old_rule: bytes, old_data: bytes, rule: ScheduleRule, data: bytes, codec: ValueCodec[Any]
 ) -> str:
-    """The value or zone of a replaced schedule in words, if the new one has another; else ""."""
+    """The value or zone of a stored schedule in words, if the new one has another; else ""."""
     try:
-        if old.value is not None:
-            value = codec.decode(old.value)
+        if old_data != data:
+            value = codec.decode(old_data)
             # Equal values may have different pickles, and some values are equal only as pickles.
             if codec.encode(value) != data and value != codec.decode(data):
                 return f"the value {brief(value)}"
-        zone = ScheduleRule.read(old.rule).zone
+        zone = ScheduleRule.read(old_rule).zone
     except Exception:  # noqa: BLE001 - a codec or a comparison may raise anything
         return "another value or zone"
     return "" if zone == rule.zone else f"the zone {zone!r}"

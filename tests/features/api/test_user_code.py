@@ -115,7 +115,7 @@ METHODS: dict[str, Callable[[Scene], object]] = {
     "queue.failed": lambda s: s.queue.failed(),
     "queue.retry": lambda s: s.queue.retry(map(noted, [1])),
     "queue.discard": lambda s: s.queue.discard(map(noted, [1])),
-    "queue.every": lambda s: [s.queue.every(60, Value(number)) for number in range(2)],
+    "queue.every": lambda s: [s.queue.every(60, Value()) for _ in range(2)],
     "item.done": lambda s: s.queue.take().done(Value()),
     "item.next": lambda s: (s.queue.put(Value()), s.queue.take().next(Value())),
     "item.give_back": lambda s: s.queue.take().give_back(Failure()),
@@ -151,7 +151,6 @@ def scene(program: Program, monkeypatch: pytest.MonkeyPatch) -> Scene:
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:schedule")
 @pytest.mark.parametrize("method", METHODS)
 def test_the_calling_thread_runs_the_code_of_the_user(scene: Scene, method: str) -> None:
     threads.clear()

@@ -4,7 +4,6 @@ import asyncio
 import enum
 import functools
 import pickle
-import warnings
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -25,7 +24,7 @@ from raycons.runtime.serialization.codecs import codec_named
 from raycons.runtime.state_machines.contract import VERSION, Command, Table
 from raycons.runtime.state_machines.kv.coordination import RevokeLease
 from raycons.runtime.state_machines.kv.queues import schedules
-from raycons.runtime.state_machines.kv.queues.messages import Tick
+from raycons.runtime.state_machines.kv.queues.messages import ListSchedules, Tick
 from tests.runtime.client.cluster import ADDRESSES, Cluster
 
 SECOND_US = 1_000_000
@@ -498,19 +497,33 @@ async def test_a_schedule_that_is_set_just_before_a_stop_keeps_its_missed_ticks(
 
 
 @in_an_office
-async def test_a_schedule_without_a_name_warns_when_it_replaces_another_value_or_zone(
+async def test_a_schedule_without_a_name_does_not_replace_another_value_or_zone(
     office: Office,
 ) -> None:
+    queue, value = office.queue(), {"a": 1, "b": 2}
+    for equal in ({"b": 2, "a": 1}, value):  # with different pickles
+        await queue.every(60, equal)
+    before = await queue._client.ask(ListSchedules())
+    with pytest.raises(errors.BadArgument, match=r"with the value \{'a': 1, 'b': 2\}"):
+        await queue.every(60, "report")
+    with pytest.raises(errors.BadArgument, match=r"the zone 'UTC'.*name='60' to replace it"):
+        await queue.every(60, value, zone="Asia/Tokyo")
+    assert await queue._client.ask(ListSchedules()) == before
+    await queue.every(60, "report", name="60")
+    for after_s in (0, 60):
+        await propose(office, wall_us() + after_s * SECOND_US)
+    assert (await drained(queue))[-1:] == ["report"]
+
+
+@in_an_office
+async def test_of_two_simultaneous_schedules_without_a_name_the_first_stays(office: Office) -> None:
     queue = office.queue()
-    with warnings.catch_warnings(action="error"):
-        for value in ({"a": 1, "b": 2}, {"b": 2, "a": 1}):  # equal, with different pickles
-            await queue.every("0 6 * * *", value)
-        for number in range(2):
-            await queue.every("0 6 * * *", number, name="named")
-    with pytest.warns(RuntimeWarning, match="replaced one with the value {'a': 1, 'b': 2}"):
-        await queue.every("0 6 * * *", "report")
-    with pytest.warns(RuntimeWarning, match="the zone 'UTC'.*name="):
-        await queue.every("0 6 * * *", "report", zone="Asia/Tokyo")
+    calls = queue.every(60, "backup"), queue.every(60, "report")
+    _, refused = await asyncio.gather(*calls, return_exceptions=True)
+    assert isinstance(refused, errors.BadArgument)
+    for after_s in (0, 60):
+        await propose(office, wall_us() + after_s * SECOND_US)
+    assert (await drained(queue))[-1:] == ["backup"]
 
 
 @pytest.mark.parametrize("by_every", [False, True])
@@ -565,8 +578,9 @@ async def test_a_group_with_format_4_has_schedules(office: Office) -> None:
     office.version = 4
     queue = office.queue()
     await queue.every(60, "report")
-    await propose(office, wall_us() + 60 * SECOND_US)
-    assert await drained(queue) == ["report"]
+    for after_s in (0, 60):
+        await propose(office, wall_us() + after_s * SECOND_US)
+    assert (await drained(queue))[-1:] == ["report"]
 
 
 @in_an_office

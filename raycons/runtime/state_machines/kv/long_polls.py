@@ -48,6 +48,7 @@ from raycons.runtime.state_machines.kv.queues.messages import (
     ItemStatus,
     ListItems,
     ListSchedules,
+    SchedulesListed,
 )
 from raycons.runtime.state_machines.kv.queues.producers import ProducerOperations
 from raycons.runtime.state_machines.kv.queues.schedules import ScheduleTable
@@ -169,7 +170,7 @@ class LongPolls:
             case GetItemState():
                 return self._producers.item_status(asked)
             case ListSchedules():
-                return self._schedule_table.list_all()
+                return self._schedule_table.listing(asked.only)
             case ListQueues() | ListHolders() | ListLimits() | GetTtls():
                 return self._statistics.reply(asked)
             case GetDeletedCount():
@@ -269,7 +270,7 @@ def _values_bytes(reply: Reply) -> int:
             return sum(len(each.key) + len(each.value or b"") for each in changes)
         case ClaimState(_, _, Item(_, _, value)):
             return len(value)
-        case ItemStatus(_, result):
+        case ItemStatus(_, result) | SchedulesListed(_, result):
             return len(result or b"")
         case DeadLetters(items) | ItemsListed(items):
             return sum(len(each.value) for each in items)

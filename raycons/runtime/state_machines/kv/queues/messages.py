@@ -307,6 +307,7 @@ class ListSchedules(_Wire, tag=82, frozen=True):
     """All schedules. The question stays open while they have the ids in `known`, if it is given."""
 
     known: tuple[int, ...] | None = None
+    only: tuple[bytes, bytes] | None = None  # a queue and a name; earlier releases ignore it
 
 
 QueueQuestion = GetItemState | ListItems | ListSchedules
@@ -408,6 +409,7 @@ class SchedulesListed(_Wire, tag=82, frozen=True):
     """All schedules, by queue and name."""
 
     schedules: tuple[ScheduleRow, ...]
+    value: bytes | None = None  # of the one that `ListSchedules.only` names
 
 
 QueueResult = (

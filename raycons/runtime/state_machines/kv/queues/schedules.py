@@ -204,9 +204,13 @@ class ScheduleTable:
         changed, self._changed = self._changed, False
         return changed
 
-    def list_all(self) -> SchedulesListed:
-        """All schedules."""
-        return SchedulesListed(tuple(each.to_row() for _, each in sorted(self._schedules.items())))
+    def listing(self, only: tuple[bytes, bytes] | None) -> SchedulesListed:
+        """All schedules, or only the one with this queue and name, and its value."""
+        if only is None:
+            return SchedulesListed(tuple(it.to_row() for _, it in sorted(self._schedules.items())))
+        if (found := self._schedules.get(only)) is None:
+            return SchedulesListed(())
+        return SchedulesListed((found.to_row(),), self._state.get(_CURRENT, _key(_VALUE, found)))
 
     def _save(self, schedule: _Schedule) -> None:
         self._state.put(_CURRENT, _key(_SCHEDULE, schedule), schedule.encode())
