@@ -38,14 +38,15 @@ print(json.dumps({
     "tokens": [int(entry.value) for entry in kv.scan(prefix="runs/")],
     "items": [item.value for item in items],
     "diary": ray.get(diary.add.remote(RUN), timeout=100),
-    "step": cluster.once("step", int, RUN),
+    "step": cluster.once("step", lambda: RUN),
 }))
 """
 MAP = """
 def note(unit):
     return [unit, RUN]
 
-print(json.dumps([*cluster.map("notes", note, range(RUN + 1), key=str)]))
+keep = {"if_changed": "keep"} if "if_changed" in inspect.signature(cluster.map).parameters else {}
+print(json.dumps([*cluster.map("notes", note, range(RUN + 1), key=str, **keep)]))
 """
 # The release leaves a batch half done, and the present code ends it with options that are new.
 GATED = """
@@ -114,7 +115,7 @@ class Runs:
     def next(self, release: Path, *, before: str = "", after: str = "") -> list[Any]:
         """Returns what `after` has printed."""
         begin = f"""
-            import contextlib, json, os, time
+            import contextlib, inspect, json, os, time
             import raycons
             assert raycons.__file__.startswith({str(release)!r})
             RUN = {self._count}

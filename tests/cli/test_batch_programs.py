@@ -94,7 +94,7 @@ def test_the_work_goes_on_without_its_program(running: Sandbox, tmp_path: Path, 
     assert program.communicate(timeout=TIMEOUT_S)[0] == ""
     assert running.json("batch", f"orphan {end}", "--watch")["done"] == UNITS
 
-    changed = COUNTED.replace("number * 2", "-1")
+    changed = COUNTED.replace("number * 2", "-1").replace("))]", '), if_changed="keep")]')
     printed, said = ended(begin(running, tmp_path / "job.py", changed, f"orphan {end}"))
     assert printed == TOTAL
     assert re.search(r"job.py:\d+: RuntimeWarning: the function of job .* has changed", said)

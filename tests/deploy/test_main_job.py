@@ -103,7 +103,8 @@ class Job:
         """The job with this `models.py`, in a new Ray that is lost at the end, with its disks."""
         folder, (port, dashboard, agent) = self._root / "job", free_ports(3)
         folder.mkdir()
-        shutil.copy(EXAMPLES / "ask.py", folder)
+        program = (EXAMPLES / "ask.py").read_text()
+        (folder / "ask.py").write_text(program.replace("key=str", 'key=str, if_changed="keep"'))
         # The server's own clock would also show how long a busy host has kept it waiting.
         stamp = 'data=prompt, headers={"Sent-At": str(__import__("time").monotonic())}'
         (folder / "models.py").write_text(helper.replace("data=prompt", stamp))

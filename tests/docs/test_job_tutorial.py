@@ -35,8 +35,8 @@ def test_an_output_is_shown_only_with_all_its_lines_in_order() -> None:
 def test_the_tutorial_goes_as_it_says(sandbox: Sandbox) -> None:
     source, add = blocks(PAGE, "python")
     destroy, up, watch, down = blocks(PAGE, "console")
-    _, resumed, finished, failed, mended, dashboard = blocks(PAGE, "text")
-    mend, redo = re.findall(r"replace `(.*?)` with `(.*?)`", prose(read(PAGE)))
+    _, resumed, finished, failed, refused, mended, dashboard = blocks(PAGE, "text")
+    mend, keep, redo = re.findall(r"replace `(.*?)` with `(.*?)`", prose(read(PAGE)))
     job = Job(source, sandbox.root, sandbox.environment)
 
     job.stop_after(10, signal.SIGINT)
@@ -58,8 +58,9 @@ def test_the_tutorial_goes_as_it_says(sandbox: Sandbox) -> None:
     assert list(sandbox.root.glob("words/_failed/*"))
 
     job.edit(*mend)
+    assert is_shown(refused, job.run(code=1)), job.output()
+    job.edit(*keep)
     assert is_shown(mended, job.run()), job.output()
-    assert "the function of job 'count' has changed" in job.output()
     assert job.computed() == {None}
 
     type_in(sandbox, up)

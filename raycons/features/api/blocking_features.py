@@ -155,7 +155,7 @@ class Coordination:
         inputs: Iterable[Any],
         *more_inputs: Iterable[Any],
         key: Callable[..., object] | str | None = None,
-        if_changed: IfChanged = "keep",
+        if_changed: IfChanged = "raise",
         version: str | int | None = None,
         env: Iterable[str] | None = None,
         max_inputs: int | None = None,

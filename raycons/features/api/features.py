@@ -207,7 +207,7 @@ class AsyncCoordination:
         inputs: Iterable[Any] | AsyncIterable[Any],
         *more_inputs: Iterable[Any] | AsyncIterable[Any],
         key: Callable[..., object] | str | None = None,
-        if_changed: IfChanged = "keep",
+        if_changed: IfChanged = "raise",
         version: str | int | None = None,
         env: Iterable[str] | None = None,
         max_inputs: int | None = None,
@@ -250,8 +250,8 @@ class AsyncCoordination:
                 you get the results for the current inputs. Files are keyed by path. With several
                 iterables, a field refers to the first, and a function gets one item from each.
             if_changed: what to do with stored results if the function or its arguments have
-                changed. "keep" returns them with a warning, "redo" recomputes them, and "raise"
-                raises BadArgument. Inputs that failed with the old code are always retried.
+                changed. "raise" raises BadArgument, "redo" recomputes them, and "keep" returns them
+                with a warning. Inputs that failed with the old code run again.
             version: your own label for the code, used instead of its fingerprint. The code counts
                 as changed only when `version` changes.
             env: names of environment variables to pass to the workers. raycons does not store their

@@ -56,7 +56,7 @@ class AsyncFileBatches(AsyncHandleBase):
         attempts: int | None = None,
         delay: Delay = 0.0,
         max_failed: int | None = None,
-        if_changed: IfChanged = "keep",
+        if_changed: IfChanged = "raise",
         version: str | int | None = None,
         env: Iterable[str] | None = None,
         if_vanished: IfVanished = "raise",
@@ -114,8 +114,8 @@ class AsyncFileBatches(AsyncHandleBase):
                 last value repeats.
             max_failed: pause the job once this many rows have failed. By default, it pauses only if
                 its first rows all fail.
-            if_changed: what to do with stored results if the code has changed: "keep" them with a
-                warning, "redo" them, or "raise". Failed rows are always retried.
+            if_changed: what to do with stored results if the code has changed: "raise"
+                BadArgument, "redo" them, or "keep" them with a warning. Failed rows run again.
             version: your own label for the code, used instead of its fingerprint. The code counts
                 as changed only when `version` changes.
             env: names of environment variables to pass to the workers. raycons does not store their
@@ -192,7 +192,7 @@ class FileBatches:
         attempts: int | None = None,
         delay: Delay = 0.0,
         max_failed: int | None = None,
-        if_changed: IfChanged = "keep",
+        if_changed: IfChanged = "raise",
         version: str | int | None = None,
         env: Iterable[str] | None = None,
         if_vanished: IfVanished = "raise",

@@ -20,6 +20,7 @@ outline         names the edits of a replicated class since it was stored
 statements      digests of the statements that give a name its value
 edits           decides whether the class of a durable actor was edited
 fingerprint     a digest of everything that determines the results of a function or class
+parts           digests that name the edits of a job's function, and cover its ObjectRefs
 class_code      the narrower digests that 0.9.0 stored for classes
 reach           records the variables, functions and imports that a function can reach
 contents        breaks values into parts, for comparing and hashing

@@ -8,6 +8,7 @@ from types import CodeType, FunctionType
 from typing import Any
 
 from raycons.runtime.serialization.origins import MAIN
+from raycons.runtime.user_code.contents import is_instance
 from raycons.runtime.user_code.fingerprint import Hasher
 from raycons.runtime.user_code.imports import IMPORT_FUNCTIONS, absolute_names
 from raycons.runtime.user_code.instructions import analyze_code
@@ -28,6 +29,7 @@ class Reach:
     imports: set[str] = field(default_factory=set)  # modules that count with their whole text
     attributes: set[str] = field(default_factory=set)  # that the functions which import name
     overloads: dict[FunctionType, Any] = field(default_factory=dict)  # of each `singledispatch`
+    has_objects: bool = False  # behind an ObjectRef
 
 
 class Tracer(Hasher):
@@ -65,6 +67,10 @@ class Tracer(Hasher):
             reach.imports.update(absolute_names(names, function.__globals__.get("__package__")))
             reach.attributes.update(found.attributes, (each.rpartition(".")[2] for each in names))
         return super()._function(function)
+
+    def _object(self, value: Any) -> Iterable[Any]:
+        self._reach.has_objects |= is_instance(value, "ray", "ObjectRef")
+        return super()._object(value)
 
     def _class(self, kind: type) -> Iterable[Any]:
         if self._add_module(kind.__module__):

@@ -1,11 +1,10 @@
 """The version of a function, and what workers need to run this version and no other.
 
-Workers import the program's modules from their stored text. Three things could make that other code
+Workers import the program's modules from their stored text. Two things could make that other code
 than `fingerprint` has seen in memory, and `modules_fingerprint` covers them:
 
 - Modules that the function imports when it runs, and their imports. Their text is stored, too.
 - Values that the program has assigned in its modules. Workers assign them after the import.
-- Modules that were edited after their import. They count with their whole text.
 
 It is a digest of its own because batches of earlier releases have only the first one.
 """
@@ -32,7 +31,9 @@ class CodeSnapshot(NamedTuple):
     data_fingerprint: str
     modules_fingerprint: str
     contents: ModuleContents
-    warnings: list[str]  # where units run other code than a call in this program would
+    reach: Reach
+    named: dict[str, Any]  # the texts and values that `modules_fingerprint` covers
+    problems: list[str]  # why units would run other code than a call in this program
 
 
 def take_snapshot(code: Any) -> CodeSnapshot:
@@ -47,12 +48,11 @@ def take_snapshot(code: Any) -> CodeSnapshot:
         edited = [name for name in sorted(reach.modules) if _is_edited(name, reach)]
         assignments = finder.find(edited)
         tracer.digest([assignments, *reach.overloads.values()])  # these functions reach further
-    edited = [name for name in edited if name not in imported]  # which count by their text anyway
-    imported |= imported_modules(edited)
-    warnings = [
-        f"module {name!r} was edited after it was imported. Workers run the current file, which "
-        "counts as a separate version: reload the module or restart the program before calling map"
+    problems = [
+        f"module {name!r} was edited after it was imported, so workers would run other code than "
+        "this program has: reload the module, or restart the program"
         for name in edited
+        if name not in imported  # which count by their text anyway
     ]
     stored, values = [], {}
     for each in _in_order_of_import(assignments):
@@ -60,10 +60,9 @@ def take_snapshot(code: Any) -> CodeSnapshot:
             stored.append(StoredAssignment(each.module, each.path, dumps_by_value(each.value)))
             values[each.name] = each.value
         except Exception as error:  # noqa: BLE001  the user's classes may raise anything
-            warnings.append(
-                f"workers get the import-time value of {each.name}, because its current value "
-                f"cannot be stored: {error}. Assign it inside the function, or in the __init__ of "
-                "a class"
+            problems.append(
+                f"the job's function uses {each.name}, whose value cannot be stored: {error}. "
+                "Assign it inside the function, or in the __init__ of a class"
             )
     texts = {name: normalized(python_text(spec)) for name, spec in imported.items()}
     overloads = sorted(map(tracer.digest, [*reach.overloads.values()]))
@@ -72,7 +71,9 @@ def take_snapshot(code: Any) -> CodeSnapshot:
         data_fingerprint(code),
         tracer.digest([texts, values, *overloads]).hex(),
         ModuleContents(imported, stored, [*values.values()]),
-        warnings,
+        reach,
+        {f"module {name}": text for name, text in texts.items()} | values,
+        problems,
     )
 
 

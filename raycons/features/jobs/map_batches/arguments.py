@@ -112,7 +112,13 @@ def build_job(given: Arguments) -> JobRequest:
     calls = options.calls
     types = {name: str(kind) for name, kind in (options.column_types or {}).items()}
     # Footers store the digest of this, so another form would make all rows those of other code.
-    decisive = calls.fn_args, calls.fn_kwargs, calls.batch_format, options.columns, types
+    settings = {
+        "fn_args": calls.fn_args,
+        "fn_kwargs": calls.fn_kwargs,
+        "batch_format": calls.batch_format,
+        "columns": options.columns,
+        "column_types": types,
+    }
     spec, code = build_batch_spec(
         given.name,
         wrapper,
@@ -123,7 +129,8 @@ def build_job(given: Arguments) -> JobRequest:
         max_failed=given.max_failed,
         version=given.version,
         env=given.env,
-        subject=partial(user.code, *decisive),
+        subject=user.code,
+        settings=settings,
     )
     _warn_of_threads(given, user)
     parallel = 0 if given.parallel is None else spec.parallel

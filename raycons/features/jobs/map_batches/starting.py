@@ -105,6 +105,7 @@ def prepare(given: Arguments, job: JobRequest) -> Prepared:
         job.options.calls.schema,
         cutter=cutter,
         read_options=read_options,
+        parts=spec.parts,
         resample=partial(
             resample, columns=job.options.columns, typed=job.options.column_types or ()
         ),
@@ -166,7 +167,10 @@ async def start_job(
     # Shards with failed rows go first: they show soonest whether the code is mended.
     shards = sorted(work.shards, key=lambda each: file_name(each) not in work.kept)
     inputs = [ShardInput(shard, work.record.id) for shard in shards]
-    options = StartOptions(_key, given.if_changed, detached=given.detached)
+    # The folder has the results, so `prepare` has already raised for those of other code.
+    options = StartOptions(
+        _key, "redo" if given.if_changed == "redo" else "keep", detached=given.detached
+    )
     starting = await begin_storing_inputs(client, cluster, spec, code, inputs, options)
     try:
         for each in inputs:

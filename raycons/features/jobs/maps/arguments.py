@@ -2,8 +2,6 @@
 
 import inspect
 import os
-import sys
-import warnings
 from collections.abc import Iterable, Mapping
 from functools import partial
 from hashlib import sha256
@@ -31,6 +29,7 @@ from raycons.runtime.client.names import check_quoted
 from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.user_code.contents import is_instance
 from raycons.runtime.user_code.module_text import reading_once
+from raycons.runtime.user_code.parts import digest_parts
 from raycons.runtime.user_code.snapshot import take_snapshot
 from raycons.runtime.user_code.stored_modules import ModuleContents
 from raycons.util.formatting import brief
@@ -63,12 +62,13 @@ def build_batch_spec(
     env: Any = None,
     resources: Mapping[str, Any] | None = None,
     subject: Any = None,
+    settings: Mapping[str, Any] | None = None,
     iterables: int = 1,
 ) -> tuple[BatchSpec, bytes]:
     """The spec of a batch without its inputs, and its function as bytes.
 
     If `function` is a wrapper of raycons, `subject` is the user's callable inside it, which alone
-    decides the version. Raises BadArgument for invalid arguments.
+    decides the version, with these `settings`. Raises BadArgument for invalid arguments.
     """
     if is_loading():  # it would wait for the units that wait for this import
         raise BadArgument(
@@ -82,7 +82,8 @@ def build_batch_spec(
         function = unwrap_remote(function, **(resources or {}))
     remote: RemoteCode = function.with_attempts(attempts)
     code, is_class = remote.code, is_callable_class(remote.code)
-    subject = code if subject is None else subject
+    own = code if subject is None else subject
+    subject = partial(own, *settings.values()) if settings else own
     concurrency = concurrency_of(concurrency, remote.options)
     options, variables = remote.options, read_variables(env)
     if concurrency > 1 and not is_class:
@@ -111,17 +112,19 @@ def build_batch_spec(
     )
     with reading_once():
         snapshot = take_snapshot(subject)
+        if snapshot.problems:
+            raise BadArgument(snapshot.problems[0])
         stored = _serialize(remote, spec, snapshot.contents)
-    for message in snapshot.warnings:
-        warnings.warn(message, RuntimeWarning, stacklevel=_level_of_caller())
-    if version is not None:
-        return replace(spec, program=stored.program), stored.data
+        if version is not None:
+            return replace(spec, program=stored.program), stored.data
+        objects, parts = digest_parts(own, {**snapshot.named, **(settings or {})}, snapshot.reach)
     return replace(
         spec,
         program=stored.program,
         fingerprint=_with_iterables(snapshot.fingerprint, iterables),
         data_fingerprint=snapshot.data_fingerprint,
-        modules_fingerprint=snapshot.modules_fingerprint,
+        modules_fingerprint=snapshot.modules_fingerprint + objects,
+        parts=parts,
     ), stored.data
 
 
@@ -172,7 +175,7 @@ def check_mapping(name: str, values: object) -> dict[str, Any]:
 
 
 def check_inputs(inputs: object) -> None:
-    """Raise BadArgument, or warn the caller of `map`, if a loop would not get what was meant."""
+    """Raise BadArgument if a loop would not get what was meant."""
     for module, name, rows in _TABLES:
         if is_instance(inputs, module, name):
             raise BadArgument(
@@ -187,22 +190,12 @@ def check_inputs(inputs: object) -> None:
     for_files = "use raycons.files(pattern) for one unit per file, or [value] for a single unit"
     if isinstance(inputs, os.PathLike) and not isinstance(inputs, Iterable):
         raise BadArgument(f"the inputs are one path, {brief(str(inputs))}: {for_files}")
-    if isinstance(inputs, str | bytes | bytearray):  # not refused: programs may mean it
+    if isinstance(inputs, str | bytes | bytearray):
         each = "character" if isinstance(inputs, str) else "byte"
-        warnings.warn(
-            f"the inputs are {brief(inputs)}, so each {each} becomes a unit: {for_files}. If that "
-            "is what you want, pass list(value)",
-            RuntimeWarning,
-            stacklevel=3,
+        raise BadArgument(
+            f"the inputs are {brief(inputs)}, so each {each} would become a unit: {for_files}. If "
+            "that is what you want, pass list(value)"
         )
-
-
-def _level_of_caller() -> int:
-    """The `stacklevel` of the program's line, for a warning of this function's caller."""
-    level = 1
-    while sys._getframe(level).f_globals.get("__name__", "").startswith("raycons."):
-        level += 1
-    return level
 
 
 def check_count(what: str, given: Any) -> int:

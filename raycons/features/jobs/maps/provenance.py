@@ -27,7 +27,7 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from raycons.errors import JobDeleted
+from raycons.errors import BadArgument, JobDeleted
 from raycons.features.jobs.maps.core.bitmaps import PAGE, bitmap_of
 from raycons.features.jobs.maps.core.checkpoint import Checkpoint
 from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
@@ -36,13 +36,15 @@ from raycons.features.jobs.maps.failures import remove_results
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.result_records import PageState
 from raycons.features.jobs.maps.storage.selection import UnitSelection
-from raycons.features.jobs.maps.storage.spec import BatchSpec, InputsReplaced
+from raycons.features.jobs.maps.storage.spec import BatchSpec, InputsReplaced, digests_agree
 from raycons.features.kv.transactions import Condition, Step
 from raycons.runtime.serialization.bytecode import PYTHON, check_python
+from raycons.runtime.user_code.parts import Parts
 
 IfChanged = Literal["keep", "redo", "raise"]
 
 NAMED = "version="  # begins the `source` of a version that the user has named; it has no digests
+MAX_NAMES = 5  # of edited parts, in an error
 
 
 class CodeChanged(Exception):
@@ -57,14 +59,14 @@ class CodeVersion(msgspec.Struct, frozen=True):
     data_fingerprint: str = ""
     python: str = ""  # that has computed the fingerprints; "": there are none
     modules_fingerprint: str = ""  # "": an earlier release has stored the version
+    parts: bytes = b""  # the digests of `BatchSpec.parts`, which only name what differs
 
     @classmethod
     def of(cls, spec: BatchSpec) -> CodeVersion:
         """The version that this program wants to store."""
         python = PYTHON if spec.fingerprint else ""
-        return cls(
-            spec.source, spec.fingerprint, spec.data_fingerprint, python, spec.modules_fingerprint
-        )
+        digests = spec.fingerprint, spec.data_fingerprint, python, spec.modules_fingerprint
+        return cls(spec.source, *digests, b"".join(digest for _, digest in spec.parts))
 
     @property
     def label(self) -> str:
@@ -82,11 +84,27 @@ class CodeVersion(msgspec.Struct, frozen=True):
             return self.source == other.source
         if self.python != other.python:
             return (self.source, self.data_fingerprint) == (other.source, other.data_fingerprint)
-        modules = {self.modules_fingerprint, other.modules_fingerprint} - {""}
-        return self.fingerprint == other.fingerprint and len(modules) < 2
+        has_same_modules = digests_agree(self.modules_fingerprint, other.modules_fingerprint)
+        return self.fingerprint == other.fingerprint and has_same_modules
 
 
 _UNKNOWN = CodeVersion("unknown")
+
+
+def changed_code_error(
+    counted: str, wanted: CodeVersion, parts: Parts, versions: Iterable[CodeVersion]
+) -> BadArgument:
+    """The error of `if_changed="raise"`. `counted` says how many results other `versions` have."""
+    old = [each for each in versions if not each.matches(wanted)]
+    stored = [each.parts for each in old if each.parts and each.python == PYTHON]
+    names = [name for name, digest in parts if any(digest not in each for each in stored)]
+    if any(each.startswith(NAMED) for each in (wanted.source, *(it.source for it in old))):
+        names.insert(0, NAMED)
+    listed = ", ".join(names[:MAX_NAMES]) + ", ..." * (len(names) > MAX_NAMES)
+    remedy = 'Pass if_changed="redo" to recompute them, or if_changed="keep" to use them'
+    if not wanted.source.startswith(NAMED):
+        remedy += '. If a value differs in every run, also pass version="1" to compare only that'
+    return BadArgument(f"{counted}{f' (it differs in {listed})' * bool(names)}. {remedy}")
 
 
 class _VersionRecord(msgspec.Struct, frozen=True):
@@ -206,6 +224,10 @@ class Provenance:
         results = sum((each.recorded & units).bit_count() for each, units in selected)
         failures = sum((each.failed & units).bit_count() for each, units in selected)
         return StaleResultCount(results - failures, failures)
+
+    def versions(self) -> list[CodeVersion]:
+        """All versions that may have results."""
+        return [self._present, *(each.version for each in self._earlier)]
 
     def versions_in(self, page: int) -> Callable[[int], CodeVersion]:
         """What returns the version that has computed the stored result of a unit of this page."""

@@ -34,6 +34,7 @@ from raycons.features.jobs.maps.provenance import (
     IfChanged,
     Provenance,
     StaleResultCount,
+    changed_code_error,
     store_first_version,
 )
 from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
@@ -103,7 +104,7 @@ class Publisher:
             stale = await provenance.count_stale(version, selection, self._if_changed)
             self.stale, before = stale.without_failures(), provenance.description
             if any(self.stale) and self._if_changed == "raise":
-                raise self._has_stale()
+                raise self._has_stale(provenance)
             redo = any(self.stale) and self._if_changed == "redo"
             runs_again = redo or stale.failures > 0
             # A later program may have brought its own function, whose failures are not ours to end.
@@ -129,7 +130,7 @@ class Publisher:
             stale = await provenance.count_stale(CodeVersion.of(self._wanted), everything, "raise")
             if any(stale.without_failures()) and not provenance.description.is_keyed:
                 self.stale = stale.without_failures()
-                raise self._has_stale()
+                raise self._has_stale(provenance)
 
     async def _begin(self, records: BatchRecords, matcher: InputMatcher) -> None:
         """Try to give an existing batch this function, before the end of the inputs."""
@@ -193,11 +194,9 @@ class Publisher:
         await self._start_coordinator()
         return spec
 
-    def _has_stale(self) -> BadArgument:
-        return BadArgument(
-            f"{self.stale.describe(self._wanted.name)}. Choose another name, or pass "
-            'if_changed="redo" to run these inputs again, or "keep" to keep the results'
-        )
+    def _has_stale(self, provenance: Provenance) -> BadArgument:
+        spec, counted = self._wanted, self.stale.describe(self._wanted.name)
+        return changed_code_error(counted, CodeVersion.of(spec), spec.parts, provenance.versions())
 
 
 async def runs_elsewhere(records: BatchRecords, spec: BatchSpec, job: str) -> bool:

@@ -106,7 +106,7 @@ def _bad_row(program: site.Program, system: System, fault: Fault) -> Iterator[Ob
     with site.new_place() as place:
         job = _Job(f"a row {fault}", system, place)
         yield job.run(program, "first", bad)
-        yield job.run(program, "fixed", _GOOD)
+        yield job.run(program, "fixed", _GOOD._replace(options={"if_changed": "keep"}))
 
 
 def _edited_input(program: site.Program, system: System) -> Iterator[Observation]:

@@ -68,7 +68,7 @@ def test_a_copy_keeps_its_version(run: Run, tmp_path: Path) -> None:
     for _ in range(2):  # before and after the batch has the new version
         (tmp_path / "a").touch()
         with pytest.warns(RuntimeWarning, match="a different version computed 2 results"):
-            assert (run(version="2"), read) == (["a", "b"], [])
+            assert (run(version="2", if_changed="keep"), read) == (["a", "b"], [])
     (tmp_path / "a").touch()
     assert (run(version="2", if_changed="redo"), sorted(read)) == (["a", "b"], ["a", "b"])
 

@@ -235,7 +235,7 @@ def test_a_mended_job_counts_its_good_rows_from_the_start(job: Job) -> None:
     bad.update({1, 6})
     job.run(picky)
     with pytest.warns(RuntimeWarning, match="kept"):
-        started = job.start(copy)
+        started = job.start(copy, if_changed="keep")
     assert started.progress()[:3] in [(6, 0, 8), (8, 0, 8)]
     started.watch(timeout=60)
 
@@ -245,7 +245,7 @@ def test_mended_rows_run_before_new_files_also_in_a_new_cluster(job: Job) -> Non
     job.run(picky)
     write_ids(job.source / "0.parquet", [8])
     with memory_cluster() as job.cluster, pytest.warns(RuntimeWarning, match="kept"):
-        job.run(copy, parallel=1)
+        job.run(copy, parallel=1, if_changed="keep")
     assert calls == [[1], [6], [8]]
 
 
@@ -353,18 +353,25 @@ def test_a_finished_job_reads_no_input(job: Job, monkeypatch: pytest.MonkeyPatch
 def test_rows_of_other_code_are_kept_refused_or_redone_also_in_a_new_cluster(job: Job) -> None:
     run = partial(job.run, add, fn_args=[0])
     run(fn_kwargs={"second": 0}, batch_size=2)
-    run(fn_kwargs={"second": 0}, batch_size=3, if_changed="raise")
+    run(fn_kwargs={"second": 0}, batch_size=3)
     with memory_cluster() as job.cluster:
         with pytest.warns(
             RuntimeWarning, match="a different version computed up to 8 rows"
         ) as seen:
-            run(fn_kwargs={"second": 10})
+            run(fn_kwargs={"second": 10}, if_changed="keep")
         assert seen[0].filename == inspect.getfile(Job) and column(job.out) == [*range(8)]
-        for change in ({"fn_kwargs": {"second": 10}}, {"columns": ["id"]}):
-            with pytest.raises(BadArgument, match="a different version computed up to 8 rows"):
-                run(**{"fn_kwargs": {"second": 0}, "if_changed": "raise"} | change)
+        for name, value in ("fn_kwargs", {"second": 10}), ("columns", ["id"]):
+            with pytest.raises(BadArgument, match=rf"up to 8 rows \(it differs in {name}\)"):
+                run(**{"fn_kwargs": {"second": 0}, name: value})
         run(fn_kwargs={"second": 10}, if_changed="redo")
     assert column(job.out) == [*range(10, 18)]
+
+
+@pytest.mark.slow
+def test_fixing_a_function_that_failed_on_every_row_needs_no_argument(job: Job) -> None:
+    assert len(job.run(lambda batch: batch["no such column"], max_failed=100)) == 8
+    assert job.run(copy) == job.run(copy) == {}
+    assert column(job.out) == [*range(8)]
 
 
 def test_the_rows_of_a_vanished_input_are_kept_on_request(job: Job) -> None:

@@ -32,7 +32,7 @@ def test_a_redo_counts_from_zero_and_pauses_if_nothing_succeeds(
     if before == "mended":
         bad.clear()
         with pytest.warns(RuntimeWarning, match="kept"):
-            job.run(function)
+            job.run(function, if_changed="keep")
     bad.update(range(30))
     started = job.start(function, if_changed="redo", parallel=1)
     try:
@@ -49,7 +49,9 @@ def test_each_mended_row_counts_at_once_also_in_a_new_cluster(job: Job) -> None:
     bad.clear()
     with memory_cluster() as job.cluster:
         with pytest.warns(RuntimeWarning, match="kept"):
-            started = job.start(partial(slow_after_failures, job.source), parallel=1)
+            started = job.start(
+                partial(slow_after_failures, job.source), parallel=1, if_changed="keep"
+            )
         try:
             eventually(lambda: started.progress()[:3] == (26, 0, 28))
         finally:

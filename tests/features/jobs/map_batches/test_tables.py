@@ -62,7 +62,7 @@ def test_failed_rows_of_a_large_file_have_their_numbers_in_the_file(job: Job, su
     assert [*job.run(picky)] == [5 + first_line, 11_000 + first_line]
     assert len([*job.out.glob("*.parquet")]) > 2
     with pytest.warns(RuntimeWarning, match="a different version"):
-        assert (job.run(copy), calls) == ({}, [[5], [11_000]])
+        assert (job.run(copy, if_changed="keep"), calls) == ({}, [[5], [11_000]])
     assert column(job.out) == [*ids]
 
 
@@ -130,7 +130,7 @@ def test_column_types_mend_the_cells_that_did_not_fit(job: Job) -> None:
     (job.source / "b.csv").write_text("id\n2\n2.5\n")
     assert "column_types" in job.run(copy)[3]
     with pytest.warns(RuntimeWarning, match="a different version"):
-        assert not job.run(copy, column_types={"id": pa.float64()})
+        assert not job.run(copy, column_types={"id": pa.float64()}, if_changed="keep")
     assert column(job.out) == [1, 2, 2.5]
 
 

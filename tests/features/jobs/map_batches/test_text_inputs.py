@@ -158,7 +158,6 @@ def test_a_given_schema_keeps_its_metadata(job: Job) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:the function of job")
 @pytest.mark.parametrize(
     ("name", "before", "after", "options"),
     [
@@ -187,7 +186,7 @@ def test_an_outdated_type_stops_the_run_until_it_is_settled(
 @pytest.mark.filterwarnings("ignore:the function of job", "error:.*cannot reuse")
 def test_an_append_after_a_change_of_types_warns_once(job: Job) -> None:
     path = write(job.source / "a.jsonl", lines([1] * 5))
-    options = {"inputs": path, "batch_size": 1, "compare": "content"}
+    options = {"inputs": path, "batch_size": 1, "compare": "content", "if_changed": "keep"}
     job.run(copy, **options)
     job.run(copy, **(options := options | {"column_types": {"v": float}}))
     write(path, lines([1] * 6))

@@ -29,8 +29,8 @@ def test_unknown_ways_to_deal_with_errors_are_refused(errors: Any) -> None:
 
 
 @pytest.mark.parametrize("inputs", ["in/*.parquet", b"content", bytearray(2)])
-def test_one_text_as_the_inputs_gets_a_warning(inputs: object) -> None:
-    with pytest.warns(RuntimeWarning, match=r"becomes a unit: use raycons\.files"):
+def test_one_text_as_the_inputs_is_refused(inputs: object) -> None:
+    with pytest.raises(BadArgument, match=r"become a unit: use raycons\.files"):
         check_inputs(inputs)
 
 

@@ -4,8 +4,8 @@ import importlib
 import shutil
 import sys
 import textwrap
-import warnings
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -13,10 +13,11 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
+from raycons.errors import BadArgument
 from raycons.features.jobs.maps.arguments import build_batch_spec
 from raycons.features.jobs.maps.code import functions
 from raycons.features.jobs.maps.code.functions import load_function
-from raycons.features.jobs.maps.provenance import CodeVersion
+from raycons.features.jobs.maps.provenance import CodeVersion, changed_code_error
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.runtime.user_code import stored_modules
 from raycons.runtime.user_code.fingerprint import fingerprint
@@ -27,7 +28,6 @@ Files = dict[str, str]  # by module; "main" defines `f`, which takes no argument
 class Stored(NamedTuple):
     spec: BatchSpec
     function: bytes
-    warnings: list[str]
 
     def matches(self, other: Stored) -> bool:
         is_same = CodeVersion.of(self.spec).matches(CodeVersion.of(other.spec))
@@ -85,14 +85,10 @@ OWN = {"a", "b", "c", "p", "p.a", "p.b", "p.q", "p.q.c"}
 
 
 def store(function: Any, **more: Any) -> Stored:
-    with warnings.catch_warnings(record=True) as seen:
-        warnings.simplefilter("always")
-        spec, data = build_batch_spec("a", function, None, 1, 0, **more)
+    spec, data = build_batch_spec("a", function, None, 1, 0, **more)
     # As an earlier release has computed it.
     assert spec.fingerprint == fingerprint(more.get("subject", function))
-    said = [each for each in seen if each.category is RuntimeWarning]
-    assert all(each.filename == __file__ for each in said)
-    return Stored(spec, data, [str(each.message) for each in said])
+    return Stored(spec, data)
 
 
 @pytest.fixture
@@ -408,7 +404,7 @@ def test_what_decides_the_results_counts_and_reaches_the_workers(
     programs: Programs, name: str
 ) -> None:
     first, again, other = (programs.run(CHANGES[name], n)[0] for n in (1, 1, 2))
-    assert (first.matches(again), first.matches(other), other.warnings) == (True, False, [])
+    assert (first.matches(again), first.matches(other)) == (True, False)
     assert programs.in_worker(other) == 2
 
 
@@ -416,7 +412,7 @@ def test_what_decides_the_results_counts_and_reaches_the_workers(
 @pytest.mark.parametrize("name", NO_CHANGES)
 def test_nothing_else_counts(programs: Programs, name: str) -> None:
     first, other = (programs.run(NO_CHANGES[name], n)[0] for n in (1, 2))
-    assert (first.matches(other), first.warnings) == (True, [])
+    assert first.matches(other)
     assert programs.in_worker(other) == 0
 
 
@@ -443,29 +439,25 @@ EDITS = {
 @pytest.mark.slow
 @pytest.mark.parametrize("before", ["", "store(a.g)"], ids=["before any map", "between two"])
 @pytest.mark.parametrize("name", EDITS)
-def test_a_module_that_was_edited_after_its_import_is_other_code(
+def test_a_module_that_was_edited_after_its_import_is_refused(
     programs: Programs, name: str, before: str
 ) -> None:
     old, new = (EDITS[name].replace("Y", number) for number in ("1", "22"))
-    (unedited,) = programs.run({"main": "from a import g as f", "a": old})
-    main = f"import a\n{before}\nwrite('a', {new!r})\nf = a.g\nstore(f)"
-    *_, edited, again = programs.run({"main": main, "a": old})
-    assert (edited.matches(unedited), edited.matches(again)) == (False, True)
-    assert ["module 'a' was edited after it was imported" in each for each in edited.warnings] == [
-        True
-    ]
-    assert programs.in_worker(edited) == 22
+    main = f"import a\n{before}\nwrite('a', {new!r})\nf = a.g"
+    with pytest.raises(BadArgument, match="module 'a' was edited after it was imported"):
+        programs.run({"main": main, "a": old})
 
 
 @pytest.mark.parametrize("name", EDITS)
-def test_without_cached_bytecode_an_edit_is_other_code_or_has_no_effect(
+def test_without_cached_bytecode_an_edit_is_noticed_or_has_no_effect(
     programs: Programs, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
     old, new = (EDITS[name].replace("Y", number) for number in ("1", "22"))
     (unedited,) = programs.run({"main": "from a import g as f", "a": old})
-    (edited,) = programs.run({"main": f"from a import g as f\nwrite('a', {new!r})", "a": old})
-    assert not edited.matches(unedited) or programs.in_worker(edited) == 1
+    with suppress(BadArgument):
+        (edited,) = programs.run({"main": f"from a import g as f\nwrite('a', {new!r})", "a": old})
+        assert not edited.matches(unedited) or programs.in_worker(edited) == 1
 
 
 @pytest.mark.parametrize(
@@ -480,7 +472,7 @@ def test_an_edit_of_what_the_function_does_not_use_is_no_change(
 ) -> None:
     main = f"import a\nf = a.g\nstore(f)\n{edit}"
     first, later = programs.run({"main": main, "a": "def g(): return 1\ndef h(): return 1"})
-    assert (first.matches(later), later.warnings, programs.in_worker(later)) == (True, [], 1)
+    assert (first.matches(later), programs.in_worker(later)) == (True, 1)
 
 
 def test_a_reload_gives_the_version_of_the_next_program(programs: Programs) -> None:
@@ -489,7 +481,6 @@ def test_a_reload_gives_the_version_of_the_next_program(programs: Programs) -> N
     main = f"import a, importlib\nf = a.g\nstore(f)\nwrite('a', {new!r})\nimportlib.reload(a)"
     first, reloaded, held = programs.run({"main": main + "\nstore(a.g)", "a": "def g(): return 1"})
     assert reloaded.matches(restarted) and held.matches(first)
-    assert reloaded.warnings == held.warnings == []
     assert [programs.in_worker(each) for each in (reloaded, held)] == [22, 1]
 
 
@@ -510,11 +501,28 @@ def test_an_assignment_in_an_earlier_cell_of_a_notebook_counts(
 
 def test_a_value_that_cannot_be_stored_is_named(programs: Programs) -> None:
     main = "import a, threading\na.K = threading.Lock()\nf = a.g"
-    (stored,) = programs.run({"main": main, "a": READS})
-    assert ["workers get the import-time value of a.K" in each for each in stored.warnings] == [
-        True
-    ]
-    assert programs.in_worker(stored) == 0
+    with pytest.raises(BadArgument, match=r"uses a\.K, whose value cannot be stored"):
+        programs.run({"main": main, "a": READS})
+
+
+NAMED_EDITS: dict[str, Files] = {
+    "f": {"main": "K = 0\ndef f(): return K + X"},
+    "g": {"main": "def g(): return X\ndef h(): return g() + h()\ndef f(): return h()"},
+    "START": {"main": "START, K = X, 0\ndef f(): return START + K"},
+    "k": {"main": "from functools import partial\nf = partial(lambda j, k: k, 0, X)"},
+    "C.m": {"main": "class C:\n def m(s): return X\nc = C()\ndef f(): return c.m()"},
+    "args.k": {"main": "import argparse\nargs = argparse.Namespace(k=X)\nf = lambda: args.k"},
+    "a.K": {"main": "import a\nf = lambda: a.K", "a": "K = int('X')"},
+    "module b": CHANGES["import of an import"],
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", NAMED_EDITS)
+def test_the_error_names_only_what_differs(programs: Programs, name: str) -> None:
+    old, new = (programs.run(NAMED_EDITS[name], number)[0].spec for number in (1, 2))
+    error = changed_code_error("", CodeVersion.of(new), new.parts, [CodeVersion.of(old)])
+    assert f"(it differs in {name})." in str(error)
 
 
 def test_the_version_of_an_earlier_release_stays_the_same_code(programs: Programs) -> None:

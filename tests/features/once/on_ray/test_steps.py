@@ -43,9 +43,9 @@ def test_a_step_runs_once_and_its_first_answer_stays(cluster: Cluster, tmp_path:
     with pytest.raises(raycons.BadArgument, match="another value for argument 2"):
         cluster.once("train/1", note, trace, "another")
     once = cluster.once.options(num_cpus=0)
-    assert ray.get(once.remote("train/1", note, trace, ray.put({"loss": 0.5}))) == {"loss": 0.5}
-    with pytest.raises(raycons.BadArgument, match="another value for argument 2"):
-        ray.get(once.remote("train/1", note, trace, "another"))
+    assert cluster.once("text", str, 1) == ray.get(once.remote("text", str, ray.put(1)))
+    with pytest.raises(raycons.BadArgument, match="another value for argument 1"):
+        ray.get(once.remote("text", str, 2))
     assert trace.read_text() == "ran\n"
     assert cluster.once.forget("train/1")
     assert not cluster.once.forget("train/1")

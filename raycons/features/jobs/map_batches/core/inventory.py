@@ -141,6 +141,11 @@ class Inventory:
             [each for each in parts if not all(map(is_own, each.footer.code))],
         ).total()
 
+    def versions(self) -> set[CodeVersion]:
+        """Return the versions of the code that have computed usable rows."""
+        footers = [each.footer for each in self._usable_parts() + self._new_parts()]
+        return {*chain(*(it.code for it in self.kept.values()), *(it.code for it in footers))}
+
     def with_transient_failures(self) -> frozenset[str]:
         """Return the file names of the shards in which rows have failed with transient errors."""
         failing = [name for name, each in self.kept.items() if each.failed]

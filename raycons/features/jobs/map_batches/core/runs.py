@@ -70,7 +70,8 @@ from raycons.features.jobs.map_batches.core.output import (
 )
 from raycons.features.jobs.map_batches.core.replaced import ReplacedResults, set_aside
 from raycons.features.jobs.map_batches.core.reuse import ReadShard
-from raycons.features.jobs.maps.provenance import CodeVersion, IfChanged
+from raycons.features.jobs.maps.provenance import CodeVersion, IfChanged, changed_code_error
+from raycons.runtime.user_code.parts import Parts
 
 IfVanished = Literal["raise", "keep", "delete"]
 
@@ -89,6 +90,7 @@ class Request(NamedTuple):
     read_options: ReadOptions = DEFAULTS
     # Updates the types of a stored plan, given the earlier inputs and the present ones.
     resample: Callable[[ReadPlan, Sequence[File], Sequence[File]], ReadPlan] | None = None
+    parts: Parts = ()  # of the code
 
 
 class Work(NamedTuple):
@@ -159,10 +161,8 @@ def begin_run(output: Output, request: Request, make_plan: Callable[[], ReadPlan
     found.check_schema()
     stale = found.rows_of_other_code()
     if stale and request.if_changed == "raise":
-        raise BadArgument(
-            f"{describe_other_code(request.job, stale)}. Choose another name and output, or pass "
-            'if_changed="redo" to compute them again, or "keep" to keep the results'
-        )
+        counted = describe_other_code(request.job, stale)
+        raise changed_code_error(counted, request.code, request.parts, found.versions())
     if record != stored:
         record = replace(found.pruned_record(), run=record.run + 1, format=FORMAT)
         output.store.make()

@@ -52,7 +52,7 @@ class BatchSpec(msgspec.Struct, frozen=True, omit_defaults=True):
     ahead: tuple[int, int] = (0, 0)  # from, and before: units that run without being selected
     job: str = ""  # the Ray job of its units; see `jobs`
     is_detached: bool = True  # whether it runs while no program waits for it
-    modules_fingerprint: str = ""  # of what workers get besides; see `snapshot`
+    modules_fingerprint: str = ""  # see `snapshot`; one with the contents of ObjectRefs may follow
     # Each unit of `map_batches` has many rows; see `running.rows` and `running.row_unit`.
     output: str = ""  # the address of the results; "": they are in the cluster
     rows: RowCounts = RowCounts()  # at the start; those that are done belong to no selected unit
@@ -65,12 +65,13 @@ class BatchSpec(msgspec.Struct, frozen=True, omit_defaults=True):
     limits_calls: bool = False  # the user has passed `attempts`; see `RetryPolicy`
     retried_below: int = 0  # units with lower numbers run only because they have failed before
     patterns: bytes = b""  # of its input files; see `stored_patterns`
+    parts: tuple[tuple[str, bytes], ...] = ()  # of the function; see `user_code.parts`
 
     def has_other_code(self, before: BatchSpec) -> bool:
         """Whether the function has changed since that spec."""
-        names = "fingerprint", "modules_fingerprint"  # which earlier releases lack
-        digests = ({getattr(self, name), getattr(before, name)} - {""} for name in names)
-        return self.source != before.source or any(len(each) > 1 for each in digests)
+        names = "fingerprint", "modules_fingerprint"
+        is_same = all(digests_agree(getattr(self, name), getattr(before, name)) for name in names)
+        return self.source != before.source or not is_same
 
     def has_other_workers(self, before: BatchSpec) -> bool:
         """Whether workers have to run with other options than under that spec."""
@@ -117,6 +118,11 @@ class BatchSpec(msgspec.Struct, frozen=True, omit_defaults=True):
     def is_stopped(self) -> bool:
         """Whether no unit may run."""
         return self.is_cancelled or bool(self.paused)
+
+
+def digests_agree(one: str, other: str) -> bool:
+    """Whether two digests are equal as far as both go: earlier releases stored less, or nothing."""
+    return one.startswith(other) or other.startswith(one)
 
 
 def _digest(*parts: object) -> bytes:

@@ -74,7 +74,7 @@ def test_each_reader_finds_each_row_once(cluster: Cluster, tmp_path: Path) -> No
 
 
 def test_a_bad_row_fails_alone_and_is_tried_again_alone(cluster: Cluster, tmp_path: Path) -> None:
-    def run(*, is_mended: bool) -> raycons.FileBatch:
+    def run(*, is_mended: bool, **more: Any) -> raycons.FileBatch:
         def score(batch: Batch) -> Batch:
             log.add(ids := batch["id"].tolist())
             if 1 in ids and not is_mended:
@@ -89,7 +89,9 @@ def test_a_bad_row_fails_alone_and_is_tried_again_alone(cluster: Cluster, tmp_pa
             return {"id": ids}
 
         # Until Ray reports a crash, it looks like a call that holds the GIL.
-        return cluster.map_batches("bad", score, source, output=out, batch_size=2, at_most=8)
+        return cluster.map_batches(
+            "bad", score, source, output=out, batch_size=2, at_most=8, **more
+        )
 
     source, out, log = tmp_path / "a.parquet", tmp_path / "out", CallLog(tmp_path / "log")
     write_ids(source, range(10))
@@ -116,7 +118,7 @@ def test_a_bad_row_fails_alone_and_is_tried_again_alone(cluster: Cluster, tmp_pa
     assert {*log.take()} == {1, 4, 6, 8}
 
     with pytest.warns(RuntimeWarning, match="a different version computed up to 9 rows"):
-        job = run(is_mended=True)
+        job = run(is_mended=True, if_changed="keep")
     assert job.watch(timeout=120)[:3] == (10, 0, 10)
     assert (log.take(), column(out), job.failed()) == ([1], [*range(10)], [])
     assert (out / "_SUCCESS").exists() and not (out / "_failed").exists()

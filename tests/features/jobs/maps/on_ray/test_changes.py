@@ -38,13 +38,13 @@ def test_results_of_other_code_are_kept_refused_or_redone(cluster: Cluster) -> N
         return found, [str(each.message) for each in seen if each.filename == __file__]
 
     assert run(2) == ([4, 9], [])
-    found, said = run(3)
+    found, said = run(3, if_changed="keep")
     assert found == [4, 9]
     assert ["a different version computed 2 results" in each for each in said] == [True, True]
-    with pytest.raises(raycons.BadArgument, match="a different version computed 2 results"):
-        run(3, if_changed="raise")
+    with pytest.raises(raycons.BadArgument, match=r"computed 2 results \(it differs in exp\)"):
+        run(3)
     assert run(3, if_changed="redo") == ([8, 27], [])
-    assert run(3, if_changed="raise") == ([8, 27], [])
+    assert run(3) == ([8, 27], [])
 
 
 def test_a_unit_that_runs_during_a_change_gets_the_new_function(
@@ -78,19 +78,22 @@ def test_a_mended_helper_gets_the_failed_units_of_a_paused_batch(
         start([2, 0, 4]).watch()
     (tmp_path / "division.py").write_text("def of(n): return n and -1 / n")
     with pytest.warns(RuntimeWarning, match=r"computed 1 result\."):
-        assert list(start([2, 0, 4])) == [0.5, 0, -0.25]
+        assert list(start([2, 0, 4], if_changed="keep")) == [0.5, 0, -0.25]
 
 
-def test_new_references_and_handles_are_no_change(cluster: Cluster) -> None:
-    def run() -> list[int]:
-        weights = ray.put([5])
+def test_a_reference_counts_by_its_content(cluster: Cluster) -> None:
+    def run(weight: int, **options: Any) -> list[int]:
+        model = ray.put({"weights": ray.put(numpy.array([weight]))})
 
         def weighted(number: int) -> int:
-            return int(ray.get(weights)[0] * number) if cluster.name else 0
+            return int(ray.get(ray.get(model)["weights"])[0] * number) if cluster.name else 0
 
-        return list(cluster.map("references", weighted, [2], if_changed="raise"))
+        return list(cluster.map("references", weighted, [2], **options))
 
-    assert run() == run() == [10]
+    assert run(5) == run(5) == [10]
+    with pytest.raises(raycons.BadArgument, match=r"\(it differs in model\)"):
+        run(6)
+    assert run(6, if_changed="redo") == run(6) == [12]
 
 
 @pytest.mark.parametrize("key", [None, int])
@@ -131,9 +134,8 @@ def test_a_step_whose_result_cannot_be_unpickled_is_named(cluster: Cluster) -> N
 def test_bad_arguments_are_refused_with_their_remedy(cluster: Cluster) -> None:
     with pytest.raises(raycons.BadArgument, match=r"yields its columns.*itertuples"):
         cluster.map("table", len, pandas.DataFrame({"a": [1]}))
-    with pytest.warns(RuntimeWarning, match="each character becomes a unit") as seen:
-        assert list(cluster.map("text", str, "ab")) == ["a", "b"]
-    assert seen[0].filename == __file__
+    with pytest.raises(raycons.BadArgument, match="each character would become a unit"):
+        cluster.map("text", str, "ab")
     unknown: Any = "again"
     with pytest.raises(raycons.BadArgument, match='expected "keep", "redo" or "raise"'):
         cluster.map("table", len, [], if_changed=unknown)
@@ -209,6 +211,8 @@ def test_a_class_that_cannot_begin_pauses_its_batch_until_a_helper_is_mended(
     eventually(lambda: not any(psutil.pid_exists(int(pid)) for pid in workers))
 
     helper.write_text("def load():\n    return 2\n")
-    with pytest.warns(RuntimeWarning, match="'weights' was edited after it was imported"):
-        assert list(cluster.map("mended", Model, range(4))) == [0, 2, 4, 6]
+    with pytest.raises(raycons.BadArgument, match="'weights' was edited after it was imported"):
+        cluster.map("mended", Model, range(4))
+    importlib.reload(weights)
+    assert list(cluster.map("mended", Model, range(4))) == [0, 2, 4, 6]
     del sys.modules["weights"]
