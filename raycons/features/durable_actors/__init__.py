@@ -2,7 +2,7 @@
 
 handles             `@raycons.durable`, and the handle of an actor
 classes             checks that a class can be durable
-edits               warns of a class that was edited without a new version
+edits               refuses a class that was edited without a new version
 finding             finds or starts the Ray actor
 listing             lists, restarts and deletes durable actors
 host                the Ray actor
@@ -15,6 +15,7 @@ results             the latest results, which deduplicate repeated calls
 outcomes            deduplicates the calls that changed nothing
 codec               pickles the state, with links to the actor
 fields              finds the fields that a call changed
+sharing             finds the fields that share a mutable object
 attributes          reads and writes an object's attributes
 class_attributes    finds the class attributes that a call changed
 maps                `Map`, which is stored key by key

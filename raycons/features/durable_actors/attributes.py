@@ -1,29 +1,28 @@
 """The attributes in which a durable actor's object keeps its state.
 
-Those in slots are stored like all others. Names that begin with an underscore are not stored: the
-object creates such attributes in `__restore__`.
+All are stored, also those in slots, except for the private ones that `__restore__` creates.
 """
 
-import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from dis import get_instructions
-from functools import cached_property
-from inspect import getmembers, isfunction, unwrap
+from dis import Instruction, get_instructions
+from inspect import getmembers, iscoroutinefunction, isfunction, unwrap
+from itertools import pairwise
 from types import BuiltinFunctionType, CodeType, MemberDescriptorType
 from typing import Any
 
 from raycons.errors import BadArgument
-
-log = logging.getLogger(__name__)
+from raycons.runtime.serialization.origins import is_user_file
 
 _ABSENT = object()
+_LOOKUPS = ("LOAD_ATTR", "LOAD_SUPER_ATTR")  # the lowest bit of their argument marks a call
 
+_PYDANTIC_PRIVATE = "__pydantic_private__"  # the slot with a model's private attributes
 # What pydantic's objects have besides their fields. The first releases did not store it.
 _OF_PYDANTIC: dict[str, Callable[[], Any]] = {
     "__fields_set__": set,
     "__pydantic_fields_set__": set,
-    "__pydantic_private__": dict,
+    _PYDANTIC_PRIVATE: dict,
     "__pydantic_extra__": lambda: None,
 }
 
@@ -37,25 +36,17 @@ class ObjectAttributes:
             name: slot
             for cls in reversed(type(of).__mro__)
             for name, slot in vars(cls).items()
-            if isinstance(slot, MemberDescriptorType) and (name[0] != "_" or _is_special(name))
+            if isinstance(slot, MemberDescriptorType)
         }
-        self._restored: set[str] = set()  # the unstored attributes that `__restore__` creates
-        self._may_hide = hasattr(type(of), "__getattr__")
-        self._size = -1  # the number of attributes when `warn_of_lost_state` last looked
-        self._has_warned = False
+        # Bytecode shows what `restore` cannot see: an assignment in a branch that has not run yet,
+        # or of the object that `__init__` has assigned, such as None.
+        self.restored, self._updated = _assigned_in_restore(type(of))
 
     def current(self) -> Mapping[str, Any]:
-        """The attributes. Those that begin with an underscore do not count, unless `is_stored`."""
-        fields: dict[str, Any] = getattr(self._object, "__dict__", {})
-        if not self._slots:
-            return fields
-        fields = fields.copy()
-        for name, slot in self._slots.items():
-            try:
-                value = slot.__get__(self._object)
-            except AttributeError:  # the slot is empty
-                continue
-            fields[name] = value if name[0] != "_" else _without_private(value)
+        """The attributes to store."""
+        fields = self._without_restored(self._all())
+        if private := fields.get(_PYDANTIC_PRIVATE):
+            fields[_PYDANTIC_PRIVATE] = self._without_restored(private)
         return fields
 
     def has_place(self, name: str) -> bool:
@@ -86,83 +77,38 @@ class ObjectAttributes:
         else:
             del vars(self._object)[name]
 
-    def is_stored(self, name: str) -> bool:
-        """Whether an attribute with this name is stored."""
-        return name[0] != "_" or name in self._slots
-
     def restore(self) -> None:
         """Have the object create the attributes that are not stored."""
         if hasattr(type(self._object), "__restore__"):  # the object may have any: `__getattr__`
-            before = self._transient()
+            before = self._private()
             self._object.__restore__()
-            for name, value in self._transient().items():
-                if value is not before.get(name, _ABSENT):
-                    self._restored.add(name)
+            for name, value in self._private().items():
+                old = before.get(name, _ABSENT)
+                if value is not old and (old is _ABSENT or name not in self._updated):
+                    self.restored.add(name)
 
-    def warn_of_lost_state(self) -> None:
-        """Warn once if the object has an attribute that is neither stored nor restored."""
-        size = len(getattr(self._object, "__dict__", ()))
-        if size == self._size or self._has_warned:
-            return
-        self._size, kind = size, type(self._object)
-        names = self._transient().keys() | _filled_private_slots(self._object)
-        lost = sorted(
-            name
-            for name in names - self._restored
-            if not (_is_special(name) or isinstance(getattr(kind, name, None), cached_property))
-            and name not in self._names_in_restore
-        )
-        if lost:
-            self._has_warned = True
-            log.warning(
-                "event=not-stored class=%s attributes=%s reason=names that begin with an "
-                "underscore are lost at a restart; rename them, or create them in __restore__",
-                kind.__name__,
-                ",".join(lost),
-            )
+    def _all(self) -> dict[str, Any]:
+        fields: dict[str, Any] = dict(getattr(self._object, "__dict__", ()))
+        for name, slot in self._slots.items():
+            with suppress(AttributeError):  # the slot is empty
+                fields[name] = slot.__get__(self._object)
+        return fields
 
-    @cached_property
-    def _names_in_restore(self) -> set[str]:
-        """The names in `__restore__` and the methods that it calls.
+    def _private(self) -> dict[str, Any]:
+        """Of the object and of its classes."""
+        fields = self._all()
+        classes = map(vars, reversed(type(self._object).__mro__))
+        spaces = [*classes, fields, fields.get(_PYDANTIC_PRIVATE) or {}]
+        return {name: each[name] for each in spaces for name in each if _is_private(name)}
 
-        It may assign the same object as `__init__`, such as None, which `restore` cannot see.
-        """
-        names: set[str] = set()
-        codes = _code_of(type(self._object), "__restore__")
-        for code in codes:  # the loop appends to it
-            codes += [each for each in code.co_consts if isinstance(each, CodeType)]
-            for name in {*code.co_names, *(c for c in code.co_consts if type(c) is str)} - names:
-                names.add(name)
-                codes += _code_of(type(self._object), name)
-        return names
+    def _without_restored(self, fields: dict[str, Any]) -> dict[str, Any]:
+        return {name: value for name, value in fields.items() if name not in self.restored}
 
-    def check_not_hidden(self) -> None:
-        """Raise BadArgument if `__getattr__` finds a public attribute in an unstored one.
 
-        torch's modules keep their parameters in this way.
-        """
-        if not self._may_hide:
-            return
-        kind = type(self._object)
-        for place, held in self._transient().items():
-            name = next(iter(held), None) if isinstance(held, Mapping) else None
-            if isinstance(name, str) and name.isidentifier() and place not in self._restored:
-                if name[0] != "_" and self._lookup(name) is held[name]:
-                    raise BadArgument(
-                        f"{kind.__name__} keeps its attribute {name!r} in {place}, which is not "
-                        "stored, because its name begins with an underscore: have the actor keep "
-                        f"such an object in a field, or create {place} in __restore__"
-                    )
-
-    def _lookup(self, name: str) -> Any:
-        try:
-            return getattr(self._object, name, _ABSENT)
-        except Exception:  # noqa: BLE001  many a `__getattr__` raises KeyError
-            return _ABSENT
-
-    def _transient(self) -> dict[str, Any]:
-        fields: dict[str, Any] = getattr(self._object, "__dict__", {})
-        return {name: value for name, value in fields.items() if name[0] == "_"}
+def restore_advice(name: str) -> str:
+    """The remedy for an attribute that cannot be stored."""
+    private = name if name[0] == "_" else f"_{name}"
+    return f"if it need not outlive the process, create it in __restore__, as self.{private}"
 
 
 def builtin_base(kind: type) -> type | None:
@@ -173,42 +119,59 @@ def builtin_base(kind: type) -> type | None:
     return None
 
 
-def _code_of(kind: type, method: str) -> list[CodeType]:
-    """The code of a method, and of those that it overrides."""
-    functions = filter(isfunction, (vars(cls).get(method) for cls in kind.__mro__))
-    return [each.__code__ for each in map(unwrap, functions) if isfunction(each)]
-
-
-def _filled_private_slots(of: Any) -> set[str]:
-    names = set()
-    for cls in type(of).__mro__:
-        for name, slot in vars(cls).items():
-            if name[0] == "_" and isinstance(slot, MemberDescriptorType):
-                with suppress(AttributeError):  # the slot is empty
-                    slot.__get__(of)
-                    names.add(name)
-    return names
-
-
-def _is_special(name: str) -> bool:
-    return name.startswith("__") and name.endswith("__")
-
-
 def assigned_globals(kind: type) -> list[str]:
-    """The variables outside of the object to which methods assign, but for private ones."""
+    """The public variables outside of the object that methods assign, and `__restore__` doesn't."""
     codes = [function.__code__ for _, function in getmembers(kind, isfunction)]
-    names = (
-        step.argval
-        for code in codes
-        for step in get_instructions(code)
-        if step.opname == "STORE_GLOBAL"
-        or (step.opname == "STORE_DEREF" and step.argval in code.co_freevars)
-    )
-    return sorted({name for name in names if name[0] != "_"})
+    assigned = {name for it in codes if is_user_file(it.co_filename) for name in _globals(it)}
+    restored = {name for code in _restoring_code(kind) for name in _globals(code)}
+    return sorted(name for name in assigned - restored if name[0] != "_")
 
 
-def _without_private(value: Any) -> Any:
-    """The value of a slot; pydantic keeps attributes that begin with an underscore in one."""
-    if type(value) is not dict:
-        return value
-    return {name: part for name, part in value.items() if str(name)[:1] != "_"}
+def _globals(code: CodeType) -> Iterator[str]:
+    for step in get_instructions(code):
+        if step.opname == "STORE_GLOBAL" or (
+            step.opname == "STORE_DEREF" and step.argval in code.co_freevars
+        ):
+            yield step.argval
+
+
+def _is_private(name: str) -> bool:
+    return name[0] == "_" and not name.endswith("__")
+
+
+def _assigned_in_restore(kind: type) -> tuple[set[str], set[str]]:
+    """The private attributes that `__restore__` creates, and those that it updates, as by `+=`."""
+    created, updated = set(), set()
+    for code in _restoring_code(kind):
+        steps = [*_steps(code)]
+        reads = {(it.argval, it.line_number) for it, _ in steps if it.opname == "LOAD_ATTR"}
+        for step, is_of_self in steps:
+            if step.opname == "STORE_ATTR" and _is_private(step.argval):
+                if (step.argval, step.line_number) in reads:
+                    updated.add(step.argval)
+                elif is_of_self:
+                    created.add(step.argval)
+    return created, updated
+
+
+def _restoring_code(kind: type) -> list[CodeType]:
+    """That of `__restore__` and of the methods that it calls, but not of its threads and tasks."""
+    names, codes = ["__restore__"], []
+    for name in names:  # the loop appends to it
+        for function in filter(isfunction, (vars(cls).get(name) for cls in kind.__mro__)):
+            if isfunction(function := unwrap(function)) and not iscoroutinefunction(function):
+                codes.append(function.__code__)
+                for step, is_of_self in _steps(function.__code__):
+                    is_call = step.opname in _LOOKUPS and (step.arg or 0) & 1
+                    if is_call and is_of_self and step.argval not in names:
+                        names.append(step.argval)
+    return codes
+
+
+def _steps(code: CodeType) -> Iterator[tuple[Instruction, bool]]:
+    """The instructions of a method, and whether each follows a load of `self`."""
+    steps = (step for step in get_instructions(code) if step.opname != "EXTENDED_ARG")
+    for before, step in pairwise(steps):
+        loaded = before.argval[-1:] if type(before.argval) is tuple else (before.argval,)
+        is_variable = "LOAD_FAST" in before.opname or before.opname == "LOAD_DEREF"
+        yield step, is_variable and loaded == code.co_varnames[:1]

@@ -10,26 +10,28 @@
 Until then it is a constant of the program, which the next version may change.
 """
 
-import logging
+import copy
 from collections import deque
+from collections.abc import Container
 from types import ModuleType
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from raycons.errors import BadArgument
+from raycons.features.durable_actors.attributes import restore_advice
 from raycons.features.durable_actors.codec import FIXED, StateCodec
 from raycons.features.durable_actors.maps import Map
 from raycons.runtime.serialization.iterators import is_refusal
 from raycons.runtime.serialization.pickles import dumps_by_name
-
-log = logging.getLogger(__name__)
 
 # A larger attribute is taken for a constant, because it would be pickled after each call.
 MAX_BYTES = 4 << 10
 
 # In place of the bytes of an attribute with an iterator that cannot be pickled. Calls fail then,
 # because nothing shows whether they advance it.
-UNSTORABLE = b""
+_UNSTORABLE = b""
 
 _ABSENT = object()
+_CONTAINERS = (list, dict, set, deque)
 
 
 class _AttributeSnapshot(NamedTuple):
@@ -38,13 +40,15 @@ class _AttributeSnapshot(NamedTuple):
     cls: type
     attribute: str
     value: object  # _ABSENT: there is none
-    data: bytes | None  # None: the value is immutable, or absent
+    data: bytes | None  # None: the value is immutable, a constant, or absent
 
 
 class ClassAttributes:
-    """The public attributes of a class, and of those that it inherits from."""
+    """The attributes of a class, and of those that it inherits from."""
 
-    def __init__(self, codec: StateCodec, max_value_bytes: int) -> None:
+    def __init__(self, codec: StateCodec, max_value_bytes: int, restored: Container[str]) -> None:
+        """`restored` has the names that `__restore__` creates, which are not stored."""
+        self._restored = restored
         self._codec = codec
         self._kind = kind = type(codec.actor)
         self._max_value_bytes = max_value_bytes
@@ -58,9 +62,8 @@ class ClassAttributes:
         self._spaces = [vars(cls) for cls in self._classes.values()]
         self._size = 0  # of all of them; it changes when a call adds an attribute
         self._seen: dict[str, _AttributeSnapshot] = {}  # by the name of the field
-        self._constants: dict[str, tuple[type, str, int]] = {}  # with their lengths
-        self._ignored: set[str] = set()
-        self._dropped: list[str] = []  # that are still in `_seen`
+        self._constants: dict[str, Any] = {}  # shallow copies of the containers among them
+        self.stored: set[str] = set()  # the fields that calls have changed
         self._find_new()
         for name, seen in list(self._seen.items()):
             self._note_initial(name, seen.cls, seen.attribute)
@@ -76,30 +79,32 @@ class ClassAttributes:
     def load(self, name: str, value: object, data: bytes) -> None:
         """Set an attribute to its stored value."""
         label, _, attribute = name.partition(".")
+        self.stored.add(name)
+        self._constants.pop(name, None)
         self._set(name, self._classes.get(label, self._kind), attribute, value, data)
 
     def changes(self) -> dict[str, bytes | None]:
         """The differences from the last call; see `FieldTracker.changes`."""
+        return {name: self._encode(name) for name in self._changed()}
+
+    def _changed(self) -> list[str]:
         if sum(map(len, self._spaces)) != self._size:
             self._find_new()
-        changed: dict[str, bytes | None] = {}
+        changed = []
         for name, (cls, attribute, last, stored) in self._seen.items():
-            value = vars(cls).get(attribute, _ABSENT)
-            if value is last and stored is None:
-                continue
-            data = None if value is _ABSENT else self._encode(name, value, stored)
-            if data != stored or not stored:
-                changed[name] = data
-        while self._dropped:
-            del self._seen[self._dropped[-1]]
-            changed.pop(self._dropped.pop(), None)
-        if self._constants:
-            self._check_constants()
+            value: Any = vars(cls).get(attribute, _ABSENT)
+            if stored is None and value is last:
+                if name not in self._constants or len(value) == len(self._constants[name]):
+                    continue
+            if attribute not in self._restored and not self._pickles_to(value, stored):
+                changed.append(name)
         return changed
 
     def accept_changes(self, name: str, data: bytes | None) -> None:
         """Consider this change stored."""
         cls, attribute, _, _ = self._seen[name]
+        self.stored.add(name)
+        self._constants.pop(name, None)
         value = vars(cls).get(attribute, _ABSENT)
         self._seen[name] = _AttributeSnapshot(
             cls, attribute, value, None if type(value) in FIXED else data
@@ -107,12 +112,15 @@ class ClassAttributes:
 
     def undo_changes(self) -> bool:
         """Restore the last values of changed attributes; returns whether there were any."""
-        changes = self.changes()
+        changes = self._changed()
         for name in changes:
             cls, attribute, last, stored = self._seen[name]
             if last is _ABSENT:
                 delattr(cls, attribute)
                 del self._seen[name]
+            elif name in self._constants:
+                self._set(name, cls, attribute, self._constants[name], None)
+                self._constants[name] = copy.copy(self._constants[name])
             elif not stored:
                 setattr(cls, attribute, last)
             else:
@@ -120,7 +128,14 @@ class ClassAttributes:
                 self._set(name, cls, attribute, value, self._codec.as_loaded(value, stored))
         return bool(changes)
 
-    def _set(self, name: str, cls: type, attribute: str, value: object, data: bytes) -> None:
+    def reload(self) -> None:
+        """Replace the stored attributes with copies, which share nothing."""
+        for name in self.stored & self._seen.keys():
+            if data := self._seen[name].data:
+                value = self._codec.loads(data)
+                self.load(name, value, self._codec.as_loaded(value, data))
+
+    def _set(self, name: str, cls: type, attribute: str, value: object, data: bytes | None) -> None:
         setattr(cls, attribute, value)
         self._seen[name] = _AttributeSnapshot(
             cls, attribute, value, None if type(value) in FIXED else data
@@ -131,8 +146,8 @@ class ClassAttributes:
         for label, cls in self._classes.items():
             for attribute, value in vars(cls).items():
                 name = f"{label}.{attribute}"
-                known = name in self._seen or name in self._constants or name in self._ignored
-                if attribute[0] != "_" and not known and _is_data(value):
+                is_special = attribute[0] == attribute[-1] == "_"
+                if not is_special and name not in self._seen and _is_data(value):
                     self._seen[name] = _AttributeSnapshot(cls, attribute, _ABSENT, None)
 
     def _note_initial(self, name: str, cls: type, attribute: str) -> None:
@@ -141,48 +156,49 @@ class ClassAttributes:
         if type(value) in FIXED:
             self._seen[name] = _AttributeSnapshot(cls, attribute, value, None)
             return
+        data: bytes | None
         try:
             dumps_by_name(value, MAX_BYTES)
             data = self._codec.dumps(value)
         except Exception as error:  # noqa: BLE001  a large table, a lock, or a lambda
-            if not is_refusal(error):
-                del self._seen[name]
-                self._constants[name] = cls, attribute, _length(value)
-                return
-            data = UNSTORABLE
+            data = _UNSTORABLE if is_refusal(error) else None
+            if data is None and isinstance(value, _CONTAINERS):
+                self._constants[name] = copy.copy(value)
         self._seen[name] = _AttributeSnapshot(cls, attribute, value, data)
 
-    def _encode(self, name: str, value: object, stored: bytes | None) -> bytes | None:
-        """The value's bytes; None if it cannot be stored, as a cache of connections."""
+    def _pickles_to(self, value: object, stored: bytes | None) -> bool:
         try:
-            data = self._codec.dumps_checked(value, stored)
+            return bool(stored) and value is not _ABSENT and self._codec.dumps(value) == stored
+        except Exception:  # noqa: BLE001  whatever it is, it is not what was stored
+            return False
+
+    def _encode(self, name: str) -> bytes | None:
+        """The bytes of a changed attribute. Raises BadArgument if it cannot be stored."""
+        cls, attribute, _, stored = self._seen[name]
+        if attribute not in vars(cls):
+            return None
+        advice = restore_advice(attribute)
+        try:
+            data = self._codec.dumps_checked(vars(cls)[attribute], stored)
         except Exception as error:  # noqa: BLE001  the user's classes may raise anything
-            if is_refusal(error):
-                return UNSTORABLE
             reason = str(error)
+            if is_refusal(error):
+                reason = "of the iterators of itertools, only count can be pickled"
+                advice = "keep a list and an index instead"
         else:
             if len(data) <= self._max_value_bytes:
                 return data
-            reason = f"it has {len(data)} bytes"
-        self._ignore(name, reason)
-        self._dropped.append(name)
-        return None
-
-    def _check_constants(self) -> None:
-        for name, (cls, attribute, length) in list(self._constants.items()):
-            if _length(vars(cls).get(attribute)) != length:
-                del self._constants[name]
-                self._ignore(name, "it was large, or had functions, when the actor started")
-
-    def _ignore(self, name: str, reason: str) -> None:
-        log.warning("event=class-attribute-not-stored name=%s reason=%s", name[1:], reason)
-        self._ignored.add(name)
+            reason = f"it has {len(data)} bytes; a raycons.Map can hold more"
+        raise BadArgument(
+            f"field {name[1:]!r} of {self._kind.__name__} cannot be stored ({reason}); nothing was "
+            f"changed: {advice}"
+        )
 
 
 def is_class_attribute(name: str) -> bool:
     """Whether a stored field is a class attribute.
 
-    Objects can have attributes with a dot, too, but none that begins with an underscore is stored.
+    Objects can have attributes with a dot, too, but private ones are refused.
     """
     return name[0] == "_" and "." in name
 
@@ -193,7 +209,3 @@ def _is_data(value: object) -> bool:
     if isinstance(value, type | ModuleType) or hasattr(kind, "__get__"):
         return False
     return kind is Map or kind.__module__.partition(".")[0] not in ("ray", "raycons")
-
-
-def _length(value: object) -> int:
-    return len(value) if isinstance(value, list | dict | set | deque) else 0

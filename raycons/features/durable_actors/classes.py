@@ -49,12 +49,11 @@ def check_class(kind: Any) -> None:
                 name,
                 option,
             )
-    outside = assigned_globals(kind)
-    if outside:
-        log.warning(
-            "event=not-stored class=%s variables=%s reason=they are not fields of the object",
-            kind.__name__,
-            ",".join(outside),
+    if outside := assigned_globals(kind):
+        raise BadArgument(
+            f"the methods of {kind.__name__} assign {', '.join(outside)}, which a restart would "
+            "lose, because only fields are stored: use a field, or for a cache, assign the "
+            "variable in __restore__, too"
         )
 
 

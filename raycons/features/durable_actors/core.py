@@ -125,8 +125,7 @@ class ActorCore:
 
     def _first_batch(self, method: str) -> WriteBatch:
         self._fields.restore()
-        self._fields.warn_of_lost_state()
-        fields, entries = self._fields.changes(), self._cache.changes()
+        fields, entries = self._changes()
         batch = self._batch(fields, entries)
         self._check_size(method, batch)
         self._fields.accept_changes(fields)
@@ -190,7 +189,7 @@ class ActorCore:
     def finish(self, call: ActorCall, result: Any) -> None:
         """Record the result of a method, and the changes that it made."""
         try:
-            fields, entries = self._fields.changes(), self._cache.changes()
+            fields, entries = self._changes()
             batch = self._batch(fields, entries)
             # A method may count its calls in its class, and return what cannot be stored.
             changes_object = batch and (entries or not all(map(is_class_attribute, fields)))
@@ -205,7 +204,6 @@ class ActorCore:
                 batch.size_bytes += len(call.answer)
             self._check_size(call.method, batch)
             self._set_result(call, result)
-            self._fields.warn_of_lost_state()
         except BaseException as error:  # noqa: BLE001  the caller raises it
             self.fail(call, error)
             return
@@ -234,6 +232,9 @@ class ActorCore:
     def _outcome(self, how: bytes, data: bytes) -> bytes:
         return how + data if 0 < len(data) < self._outcomes.most_bytes else UNKNOWN
 
+    def _changes(self) -> tuple[Changes, maps.Changes]:
+        return self._fields.changes(self._cache.used_values()), self._cache.changes()
+
     def _undo_changes(self) -> None:
         entries_changed = self._cache.undo_changes()
         if self._fields.undo_changes() or entries_changed:
@@ -254,7 +255,7 @@ class ActorCore:
             error.add_note(
                 f"{self._kind.__name__} was restored from its fields, without {error.name!r}: "
                 "give a newly added field a default in __init__, or set it in __upgrade__; create "
-                "attributes that start with an underscore in __restore__"
+                "a private one that need not be stored in __restore__"
             )
         call.error = as_raisable(call.method, error)
         call.answer = b""
@@ -264,7 +265,7 @@ class ActorCore:
     def collect_background_changes(self) -> bool:
         """Have the next commit store what threads and tasks changed; returns whether they did."""
         try:
-            fields, entries = self._fields.changes(), self._cache.changes()
+            fields, entries = self._changes()
             batch = self._batch(fields, entries)
             self._check_size("a thread", batch)
         except Exception:  # noqa: BLE001  if it lasts, the next call raises it

@@ -127,6 +127,10 @@ class MapCache:
 
     # --- the end of a call ------------------------------------------------------------------------
 
+    def used_values(self) -> dict[bytes, Any]:
+        """The values that this call has read or set."""
+        return {key: value for key, value in self._touched.items() if value is not _DELETED}
+
     def changes(self) -> Changes:
         """The changes of this call. Raises BadArgument for a value that cannot be stored."""
         changed: Changes = {}
@@ -178,7 +182,7 @@ class MapCache:
             self._known_bytes -= len(held or b"")
 
     def _encode(self, stored_key: bytes, value: Any, stored: bytes | None) -> bytes:
-        key = _key_at(stored_key)
+        key = key_at(stored_key)
         _pickling.into_map = True
         try:
             data = self.codec.dumps_checked(value, stored)
@@ -263,7 +267,7 @@ class Map[K, V](MutableMapping[K, V]):
         if _cache is None and not self._length:
             return  # an empty map stays one when it leaves its actor
         for stored_key in _current_cache().stored_keys(self._name.encode() + b"/"):
-            yield _key_at(stored_key)
+            yield key_at(stored_key)
 
     def __len__(self) -> int:
         return self._length
@@ -359,5 +363,11 @@ def decode_key(data: bytes) -> Any:
             return tuple(map(decode_key, msgspec.msgpack.decode(rest, type=list[bytes])))
 
 
-def _key_at(stored_key: bytes) -> Any:
+def is_entry_of(entries: Map[Any, Any], stored_key: bytes) -> bool:
+    """Whether a stored key belongs to this map."""
+    return stored_key.partition(b"/")[0] == entries._name.encode()
+
+
+def key_at(stored_key: bytes) -> Any:
+    """The user's key of an entry."""
     return decode_key(stored_key.partition(b"/")[2])

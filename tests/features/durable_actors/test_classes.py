@@ -119,3 +119,21 @@ def test_the_concurrency_group_of_a_method_is_ignored(caplog: pytest.LogCaptureF
 
     assert method_options(raycons.durable(Server).__wrapped__) == {}
     assert "method=Server.read option=concurrency_group" in caplog.text
+
+
+def test_a_class_whose_methods_keep_state_in_a_variable_is_refused() -> None:
+    total = 0
+
+    class Counter:
+        def add(self) -> None:
+            nonlocal total
+            total += 1
+
+    class Cache(Counter):
+        def __restore__(self) -> None:
+            nonlocal total
+            total = 0
+
+    with pytest.raises(raycons.BadArgument, match="assign total, which a restart would lose"):
+        raycons.durable(Counter)
+    raycons.durable(Cache)

@@ -1,4 +1,4 @@
-"""Fields that refer to their actor, cannot be loaded, or are not stored."""
+"""Fields that refer to their actor, cannot be loaded, or are private."""
 
 import copy
 import dataclasses
@@ -6,13 +6,13 @@ import email.message
 import functools
 import io
 import pickle
-import re
 import threading
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, ClassVar
 from urllib.error import HTTPError
 
+import pydantic
 import pytest
 
 from raycons.errors import BadArgument
@@ -336,7 +336,7 @@ def test_an_actor_does_not_remember_the_maps_that_it_has_replaced() -> None:
     assert not maps.restored
 
 
-# --- attributes that are not stored ---------------------------------------------------------------
+# --- private attributes ---------------------------------------------------------------------------
 
 
 class InInit:
@@ -363,32 +363,98 @@ class BesideCache(InInit):
         self._cache: dict[str, int] = {}
 
 
+class Mangled:
+    __count = 0
+
+    def add(self) -> int:
+        self.__count += 1
+        return self.__count
+
+
+class InModel(pydantic.BaseModel):
+    _count: int = 0
+    add = InInit.add
+
+
+class UsedByRestore(InInit):
+    """`__restore__` reads and updates the field, and names methods that would assign it."""
+
+    def __restore__(self) -> None:
+        self._count += 0
+        self._first, self._later = self._count, self.close
+        io.BytesIO().close()
+
+    def close(self) -> None:
+        self._count = 0
+
+
+def shared_by_the_class() -> type:
+    class Shared:
+        _counted: ClassVar[list[int]] = []
+
+        def add(self) -> int:
+            self._counted.append(1)
+            return len(self._counted)
+
+    return Shared
+
+
+PRIVATE = [InInit, InClass, InSlot, BesideCache, Mangled, InModel, UsedByRestore]
+
+
+@pytest.mark.parametrize("kind", [*PRIVATE, None])
+def test_a_private_field_survives_a_restart(kind: type | None) -> None:
+    program = Program(shared_by_the_class if kind is None else lambda: kind)
+    assert [program.call("add"), program.call("add")] == [1, 2]
+    program.restart()
+    assert program.call("add") == 3
+
+
+def open_in(actor: Any) -> None:
+    actor._by_helper = type(actor)._of_class = threading.Lock()
+
+
 class Restored(InInit):
+    _of_class = None
+
+    def __init__(self) -> None:
+        self._count = 0
+        open_in(self)
+
     def __restore__(self) -> None:
         self._reset()
-        setattr(self, "_" + "other".upper(), {})
+        open_in(self)
+        if self._count:
+            self.connect()
 
     def _reset(self) -> None:
         self._count = 0  # the same object as in __init__
 
-
-class Cached:
-    @functools.cached_property
-    def _table(self) -> list[int]:
-        return [1]
-
-    def add(self) -> int:
-        return self._table[0]
+    def connect(self) -> None:
+        self._connection = threading.Lock()
 
 
-@pytest.mark.parametrize(
-    ("kind", "warned"),
-    [(InInit, 1), (InClass, 1), (InSlot, 1), (BesideCache, 1), (Restored, 0), (Cached, 0)],
-)
-def test_an_attribute_that_a_restart_would_lose_gets_one_warning(
-    kind: type, warned: int, caplog: pytest.LogCaptureFixture
-) -> None:
-    program = Program(lambda: kind)
-    for _ in range(3):
+def test_the_private_fields_that_restore_creates_are_not_stored() -> None:
+    program = Program(lambda: Restored)
+    program.call("connect")
+    assert program.call("add") == 1
+    assert not program.disk.below(PREFIX + b"fields/")
+
+
+def test_a_private_field_that_cannot_be_pickled_fails_the_call() -> None:
+    program = Program(lambda: type("Client", (InInit,), {"connect": Restored.connect}))
+    with pytest.raises(BadArgument, match=r"'_connection' .* in __restore__, as self\._connection"):
+        program.call("connect")
+    assert program.call("add") == 1
+
+
+def test_a_record_without_private_fields_opens_and_an_upgrade_adds_them() -> None:
+    program = Program(lambda: InInit)
+    del program.disk.pairs[PREFIX + b"fields/_count"]
+    program.restart()
+    with pytest.raises(AttributeError, match="set it in __upgrade__"):
         program.call("add")
-    assert re.findall(r"attributes=(\S+)", caplog.text) == ["_count"] * warned
+    upgrade = {"__upgrade__": lambda self, _: setattr(self, "_count", 5)}
+    program.restart(lambda: type("InInit", (InInit,), upgrade), version=1)
+    program.restart()
+    assert program.call("add") == 6

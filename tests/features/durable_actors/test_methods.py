@@ -40,6 +40,8 @@ class Thing:
 
     def __restore__(self) -> None:
         precision.set(5)
+        self._task: Any = None
+        self._told = asyncio.Event()
         self._local = threading.local()
         self._local.opened = asyncio.run(asyncio.sleep(0, "opened"))
 
@@ -97,7 +99,6 @@ class Thing:
             for task in asyncio.all_tasks() - {asyncio.current_task()}:
                 task.cancel()
 
-        self._told = asyncio.Event()
         self._task = asyncio.create_task(cancel())
         await asyncio.sleep(0)
 

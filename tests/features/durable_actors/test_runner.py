@@ -82,7 +82,7 @@ def test_the_fields_are_compared_once_for_each_call(monkeypatch: pytest.MonkeyPa
     compared = []
     changes = FieldTracker.changes
     monkeypatch.setattr(
-        FieldTracker, "changes", lambda self: [compared.append(1), changes(self)][1]
+        FieldTracker, "changes", lambda *given: [compared.append(1), changes(*given)][1]
     )
     running = ActorRunner("log")
     running.start(opened)

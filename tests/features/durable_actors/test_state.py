@@ -3,7 +3,6 @@
 import collections
 import dataclasses
 import itertools
-import logging
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any, ClassVar
@@ -235,15 +234,11 @@ def test_names_with_dots_are_fields_of_the_object() -> None:
     assert program.call("look") == {"Options.rate": 2, "model.rate": 3, "of the class": 3}
 
 
-def test_connections_in_a_class_attribute_stay_in_the_process(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_a_call_that_keeps_a_connection_in_a_class_attribute_fails() -> None:
     program = Program(lambda: type("Shop", (Price,), {"connections": {}}))
-    assert [program.call("connect") for _ in range(2)] == [1, 1]
-    [warning] = [each for each in caplog.records if each.levelno == logging.WARNING]
-    assert "name=Shop.connections" in warning.getMessage()
-    program.restart()
-    assert program.call("connect") == 1
+    with pytest.raises(BadArgument, match=r"'Shop\.connections' .* cannot be stored .*__restore__"):
+        program.call("connect")
+    assert program.kind.connections == {}  # type: ignore[attr-defined]
 
 
 class Module:
@@ -261,23 +256,16 @@ class Module:
         self._parameters[name] = value
 
 
-def test_fields_that_a_class_hides_are_refused() -> None:
+def test_fields_that_a_class_hides_are_stored() -> None:
     class Net(Module):
         def __init__(self) -> None:
             super().__init__()
             self.weight = [0.5]
 
-    with pytest.raises(BadArgument, match="Net keeps its attribute 'weight' in _parameters, which"):
-        Program(lambda: Net)
-
-    class Restored(Net):
-        def __restore__(self) -> None:
-            Net.__init__(self)
-
         def look(self) -> Any:
             return self.weight
 
-    program = Program(lambda: Restored)
+    program = Program(lambda: Net)
     program.restart()
     assert program.call("look") == [0.5]
 
@@ -340,16 +328,12 @@ def test_a_pydantic_actor_of_the_first_release_can_be_changed_again() -> None:
     assert program.call("add", 1) == 1
 
 
-def test_a_large_class_attribute_that_a_call_extends_is_named(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
-    class Prices(Listed):
-        items: ClassVar[list[int]] = [*range(10_000)]
-
-    program = Program(lambda: Prices)
-    assert program.call("look") == [*range(10_000)]
-    assert not caplog.records
+def test_a_large_class_attribute_is_stored_once_a_call_extends_it() -> None:
+    program = Program(lambda: type("Prices", (Listed,), {"items": [*range(10_000)]}))
     with pytest.raises(ValueError, match="after a change"):
         program.call("fail")
+    assert program.call("look") == [*range(10_000)]
+    assert not program.disk.below(PREFIX + b"fields/")
+    assert program.call("add", 1) == 10_001
+    program.restart()
     assert program.call("add", 1) == 10_002
-    assert "name=Prices.items reason=it was large" in caplog.text
