@@ -148,7 +148,7 @@ def load_starter(cluster: str, function: bytes) -> Callable[[], Any]:
         ) from None
     if isinstance(start, partial):  # of raycons itself; its argument is the cluster
         return partial(start.func, cluster)
-    start_again: Callable[[], Any] = start.__self__.options(cluster=cluster).remote
+    start_again: Callable[[], Any] = start.__self__.options(cluster=cluster)._find_again
     return start_again  # of a `DurableClass`
 
 

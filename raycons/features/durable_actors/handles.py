@@ -28,6 +28,7 @@ from typing import Any, NoReturn, overload
 
 import raycons
 from raycons.errors import BadArgument
+from raycons.features.api.blocking import Cluster
 from raycons.features.autostart import NAMESPACE, ray_name
 from raycons.features.durable_actors.classes import (
     callable_methods,
@@ -36,7 +37,7 @@ from raycons.features.durable_actors.classes import (
     method_options,
     naming_attribute,
 )
-from raycons.features.durable_actors.edits import warn_if_edited
+from raycons.features.durable_actors.edits import check_unedited
 from raycons.features.durable_actors.finding import find_host, running_host
 from raycons.features.durable_actors.host import CONCURRENCY, CallHeader, Host, encode_header
 from raycons.features.durable_actors.storage import class_label
@@ -55,7 +56,6 @@ from raycons.runtime.forks import refuse_fork
 from raycons.runtime.member.ray_support.lookup import call_in_thread, ray_connection_id
 from raycons.runtime.serialization.classes import register_class
 from raycons.runtime.serialization.pickles import ByValue, dumps_by_value
-from raycons.runtime.user_code.class_code import note_statement
 from raycons.util import thread_locks
 from raycons.util.formatting import brief
 from raycons.util.numeric import whole_number
@@ -172,15 +172,28 @@ class DurableClass[T]:
     def remote(self, *arguments: Any, **named: Any) -> DurableActor:
         """Find the running actor, restart it from its stored state, or create it.
 
-        `__init__` runs only when the actor is created.
+        `__init__` runs only when the actor is created. Raises BadArgument if the class was edited
+        without a new `version`.
         """
+        return self._start(arguments, named, check_unedited)
+
+    def _find_again(self) -> DurableActor:
+        """Restart an existing actor with its stored class, perhaps in another Ray."""
+        return self._start((), {}, None)
+
+    def _start(
+        self,
+        arguments: tuple[Any, ...],
+        named: dict[str, Any],
+        check_code: Callable[[Cluster, str, type, int], None] | None,
+    ) -> DurableActor:
         refuse_fork(f"{self.__name__}.remote()")
         kind, (version, options) = self.__wrapped__, self.__durable__
         options = dict(options)
         timeout = options.pop("timeout", None)
         if timeout is not None:  # of this call, so it must not be stored with the actor
             lasting = DurableClass(kind, version, options)
-            start = partial(lasting.remote, *arguments, **named)
+            start = partial(lasting._start, arguments, named, check_code)
             return background().run(_with_timeout(start, timeout))
         name, cluster = options.pop("name", None), options.pop("cluster", "default")
         if not isinstance(name, str) or not name:
@@ -197,6 +210,9 @@ class DurableClass[T]:
         concurrency = max(CONCURRENCY, options.pop("max_concurrency", None) or 0)
         with naming_attribute(kind):
             revival = dumps_by_value(self._find_again)
+        if check_code is not None:
+            with raycons.connect(cluster) as handle:
+                check_code(handle, name, kind, version)
         host = (
             _host_class()
             .options(
@@ -210,13 +226,8 @@ class DurableClass[T]:
             )
             .remote(cluster, name, ByValue(kind), version, revival, *arguments, **named)
         )
-        warn_if_edited(host, name, kind, version)
         names, calls = tuple(callable_methods(kind)), method_options(kind)
         return DurableActor(cluster, name, class_label(kind), names, host, version, calls)
-
-    def _find_again(self) -> DurableActor:
-        """Restart an existing actor, perhaps in another Ray."""
-        return self.remote()
 
     def __call__(self, *arguments: Any, **named: Any) -> NoReturn:
         """Refuse, as Ray does."""
@@ -433,9 +444,8 @@ def durable(kind: Any = None, /, *, version: int = 0, **options: Any) -> Any:
     """Make a class a Ray actor whose fields outlive its process, its node and the Ray cluster.
 
     Each call is committed before it returns. A method that raises changes nothing, and a call that
-    Ray retries takes effect once. Fields whose names begin with an underscore are not stored.
-    Create them in the optional `__restore__(self)` method, which runs after `__init__` and after
-    each restart.
+    Ray retries takes effect once. Every field is stored, except for private ones that the optional
+    method `__restore__(self)` creates. It runs after `__init__` and after each restart.
 
     Args:
         kind: the class.
@@ -457,6 +467,5 @@ def durable_class(kind: Any, version: int, options: dict[str, Any]) -> DurableCl
         raise BadArgument(
             f"version is {version!r}; expected a whole number that increases with each change"
         )
-    note_statement(kind)
     register_class(kind)  # its name now belongs to the decorated class
     return DurableClass(kind, number, {}).options(**options)

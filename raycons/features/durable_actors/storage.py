@@ -2,6 +2,7 @@
 
     raycons/actors/NAME/head              its class, its incarnation, and where it runs
     raycons/actors/NAME/file              the source file of the class
+    raycons/actors/NAME/code/VERSION      digests of the class (`edits`)
     raycons/actors/NAME/fields/FIELD      a field
     raycons/actors/NAME/maps/MAP/KEY      an entry of a map
     raycons/actors/NAME/answers/NUMBER    the answers of one commit (`results`)

@@ -118,33 +118,6 @@ def test_a_call_during_an_upgrade_that_fails_is_answered_by_the_old_version(
     assert ray.get([old.sell.remote(), old.sell.remote()], timeout=60) == [2, 3]
 
 
-@pytest.mark.parametrize("in_table", [False, True])
-def test_a_class_that_is_edited_without_a_new_version_gets_one_warning(
-    cluster: Cluster, caplog: pytest.LogCaptureFixture, in_table: bool
-) -> None:
-    name = f"fees-{in_table}"
-
-    def fee(amount: int, version: int = 0) -> int:
-        source = f"""
-FEES = [{amount if in_table else 0}]
-@raycons.durable(version={version})
-class Fees:
-    FEE = {0 if in_table else amount}
-    def fee(self):
-        return self.FEE + FEES[0]
-"""
-        space: dict[str, Any] = {"__name__": "__main__", "raycons": raycons}
-        exec(source, space)
-        fees = space["Fees"].options(name=name, cluster=cluster.name, num_cpus=0).remote()
-        return ray.get(fees.fee.remote())  # type: ignore[no-any-return]
-
-    assert [fee(1), fee(1)] == [1, 1]
-    assert "class-edited" not in caplog.text
-    assert [fee(2), fee(2), fee(2, version=1)] == [1, 1, 2]
-    assert caplog.text.count(f"event=class-edited actor={name} class=Fees version=0") == 1
-    assert caplog.text.count("class-edited") == 1
-
-
 def test_an_older_version_that_starts_does_not_interrupt_an_upgrade(
     cluster: Cluster, tmp_path: Path
 ) -> None:
