@@ -92,9 +92,10 @@ class ClassAttributes:
             self._find_new()
         changed = []
         for name, (cls, attribute, last, stored) in self._seen.items():
-            value: Any = vars(cls).get(attribute, _ABSENT)
+            value = vars(cls).get(attribute, _ABSENT)
             if stored is None and value is last:
-                if name not in self._constants or len(value) == len(self._constants[name]):
+                sized: Any = last
+                if name not in self._constants or len(sized) == len(self._constants[name]):
                     continue
             if attribute not in self._restored and not self._pickles_to(value, stored):
                 changed.append(name)

@@ -5,15 +5,15 @@ any other sharing is refused. The search follows what pickle would store.
 """
 
 import gc
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from datetime import tzinfo
-from enum import Enum, Flag, auto
+from enum import Enum
 from functools import lru_cache, partial
 from logging import Logger
 from pickle import HIGHEST_PROTOCOL
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 
 from raycons.features.durable_actors.codec import FIXED
 from raycons.features.durable_actors.maps import Map, is_entry_of
@@ -24,13 +24,11 @@ _CONSTANTS = (type, ModuleType, Enum, Logger, tzinfo, str, bytes, int, float)
 _HOLDERS = (tuple, frozenset, FunctionType, MethodType, BuiltinFunctionType, partial, BaseException)
 
 
-class _Role(Flag):
+class _Role(NamedTuple):
     """What the search does with the objects of a type."""
 
-    IGNORED = 0
-    MUTABLE = auto()
-    PLAIN = auto()  # pickle stores all that it refers to
-    REDUCED = auto()  # pickle stores what `__reduce_ex__` returns
+    is_mutable: bool
+    contents: Callable[..., Iterable[Any]] | None = None  # of any number of them
 
 
 def sharing_groups(parts: Mapping[Any, Any], actor: Any) -> list[list[Any]]:
@@ -63,50 +61,51 @@ def sharing_groups(parts: Mapping[Any, Any], actor: Any) -> list[list[Any]]:
 
 def _mutable_objects(root: Any, actor: Any, maps: list[Map[Any, Any]]) -> dict[int, Any]:
     """By their ids; adds to `maps`. Goes level by level, so that containers cost no call each."""
-    seen, mutable, level = {id(actor): actor}, {}, [root]
+    mutable: dict[int, Any] = {}
+    immutable: dict[int, Any] = {}
+    level = [root]
     for _ in range(_MAX_DEPTH):
         below: list[Any] = []
         for kind in {*map(type, level)} - FIXED:
-            if role := _role(kind):
-                found = [each for each in level if type(each) is kind]
-                new = dict(zip(map(id, found), found, strict=True))
-                for known in new.keys() & seen.keys():
-                    del new[known]
-                seen |= new
-                if _Role.MUTABLE in role:
-                    mutable |= new
-                if kind is Map:
-                    maps += found
-                elif _Role.PLAIN in role:
-                    below += gc.get_referents(*new.values())
-                elif _Role.REDUCED in role:
-                    below += [part for each in new.values() for part in _reduced(each)]
+            if (role := _role(kind)) is None:
+                continue
+            seen = mutable if role.is_mutable else immutable
+            found: list[Any] = [each for each in level if type(each) is kind and each is not actor]
+            new = dict(zip(map(id, found), found, strict=True))
+            for known in new.keys() & seen.keys():
+                del new[known]
+            seen |= new
+            if role.contents is not None:
+                below += role.contents(*new.values())
+            elif kind is Map:
+                maps += new.values()
         if not (level := below):
             break
     return mutable
 
 
 @lru_cache(maxsize=1024)
-def _role(kind: Any) -> _Role:
+def _role(kind: Any) -> _Role | None:
+    """None for a constant, which holds nothing mutable."""
     if kind in (list, dict, set):
-        return _Role.MUTABLE | _Role.PLAIN
+        return _Role(True, gc.get_referents)
     if kind in (tuple, frozenset):
-        return _Role.PLAIN
+        return _Role(False, gc.get_referents)
     bases = {(package_of(str(each.__module__)), each.__name__) for each in kind.__mro__}
     package = package_of(str(kind.__module__))
     if kind is Map or ("torch", "Tensor") in bases:
-        return _Role.MUTABLE
+        return _Role(True)
     if kind is object or issubclass(kind, _CONSTANTS) or package in ("raycons", "ray", "pyarrow"):
-        return _Role.IGNORED
+        return None
     if issubclass(kind, _HOLDERS) or _is_frozen(kind):
-        return _Role.REDUCED
+        return _Role(False, _all_reduced)
     if kind.__hash__ not in (None, object.__hash__) and not is_user_class(kind):
-        return _Role.IGNORED  # a library's value, such as a date, a Decimal or a path
+        return None  # a library's value, such as a date, a Decimal or a path
     if package in ("numpy", "pandas"):  # even deep copies of a DataFrame share their labels
-        return _Role.MUTABLE
+        return _Role(True)
     hooks = ("__reduce_ex__", "__reduce__", "__getstate__")
     is_plain = is_user_class(kind) and all(getattr(kind, it) is getattr(object, it) for it in hooks)
-    return _Role.MUTABLE | (_Role.PLAIN if is_plain else _Role.REDUCED)
+    return _Role(True, gc.get_referents if is_plain else _all_reduced)
 
 
 def _is_frozen(kind: Any) -> bool:
@@ -119,6 +118,10 @@ def _is_frozen(kind: Any) -> bool:
     )
 
 
+def _all_reduced(*values: Any) -> list[Any]:
+    return [part for value in values for part in _reduced(value)]
+
+
 def _reduced(value: Any) -> Iterable[Any]:
     """What pickle stores of an object, without the dict that holds its attributes."""
     with suppress(Exception):  # pickle raises it again, if it matters
@@ -128,8 +131,10 @@ def _reduced(value: Any) -> Iterable[Any]:
         if hasattr(type(value), "__pydantic_fields__"):
             private, extra = value.__pydantic_private__ or {}, value.__pydantic_extra__ or {}
             return [*vars(value).values(), *private.values(), *extra.values()]
-        if not isinstance(reduced := value.__reduce_ex__(HIGHEST_PROTOCOL), str):
-            _, arguments, state, elements, items, *_ = *reduced, None, None, None
+        reduced: Any = value.__reduce_ex__(HIGHEST_PROTOCOL)
+        if type(reduced) is tuple:  # and not the name of a global
+            parts: list[Any] = [*reduced, None, None, None]
+            _, arguments, state, elements, items = parts[:5]
             attributes = state.values() if type(state) is dict else [state]
             return [*arguments, *attributes, *(elements or ()), *(items or ())]
     return ()
