@@ -463,8 +463,8 @@ def stop(
         timeout: how many seconds to wait before raising ClusterError, in which case the cluster may
             still be running. Deleting data on hosts that have only Ray installed can take minutes.
 
-    Members whose files were deleted lose their data when they stop, so back the cluster up first.
-    This warns if too few stores are left to resume it.
+    Members whose files were deleted lose their data when they stop. If too few stores would be left
+    to resume the cluster, this raises ClusterError: make a backup, and then destroy it.
 
     Before it destroys a running cluster, this finishes its open database transactions. If some
     cannot be finished, a warning lists them with their decisions.

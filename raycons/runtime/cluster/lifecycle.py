@@ -37,7 +37,7 @@ from raycons.runtime.cluster.hosts import (
 )
 from raycons.runtime.cluster.joining import Connection, not_found_error
 from raycons.runtime.cluster.listing import local_cluster
-from raycons.runtime.cluster.lost_quorum import lost_by_stop_note
+from raycons.runtime.cluster.lost_quorum import check_stop_keeps_data, lost_by_stop_note
 from raycons.runtime.cluster.member_actors import (
     CALLS,
     PAUSE_S,
@@ -368,6 +368,8 @@ async def stop(
 
 async def _stop(name: str, features: StopHooks, *, destroy: bool, path: str | None) -> str:
     await call_in_thread(running_clusters)  # raises if Ray does not answer; then end nothing
+    if not destroy and (members := await _responsive_members(name)) is not None:
+        check_stop_keeps_data(members.cluster_spec, await members.statuses())
     await features.before_supervisor(name)
     ran = await _stop_supervisor(name)
     actors, lost = await _responsive_members(name), ""

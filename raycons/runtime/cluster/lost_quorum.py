@@ -12,7 +12,7 @@ from typing import Any
 
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration
-from raycons.errors import MembersMissing, RayconsError
+from raycons.errors import ClusterError, MembersMissing, RayconsError
 from raycons.runtime.cluster.hosts import HostReport, inspect_hosts
 from raycons.runtime.cluster.member_actors import ClusterSpec, MemberActors
 from raycons.runtime.cluster.ray_connection.addresses import is_head_down
@@ -128,6 +128,18 @@ def lost_by_stop_note(name: str, statuses: Statuses) -> str:
         "so they had it only while they ran. Too few stores are left to resume it. Restore it "
         "from a backup, its archive, or a store that has survived"
     )
+
+
+def check_stop_keeps_data(cluster_spec: ClusterSpec, statuses: Statuses) -> None:
+    """Raise ClusterError if a stop would lose data that a backup can still save."""
+    name, has_archive = cluster_spec.name, any(said.get("archive") for said in statuses.values())
+    if can_back_up_stores(cluster_spec.settings) and not has_archive:
+        if lost_by_stop_note(name, statuses):
+            raise ClusterError(
+                f"cluster {name!r} keeps running, because its members' files are gone, and a stop "
+                f"would lose its data: save it with `raycons backup FILE --name {name}`, destroy "
+                "the cluster, and restore that file"
+            )
 
 
 def _advice(name: str, configuration: Configuration, statuses: Statuses, lost: Set[PeerId]) -> str:

@@ -1,6 +1,5 @@
 """Clusters that have lost most of their stores, and recover from one that is left."""
 
-import contextlib
 import os
 import re
 import shutil
@@ -13,7 +12,7 @@ from typing import Any
 import pytest
 
 import raycons
-from raycons.errors import ClusterNotFound, MembersMissing, Unavailable
+from raycons.errors import MembersMissing, Unavailable
 from raycons.features.api.blocking import Cluster
 from raycons.features.backups.from_store import save_store
 from raycons.runtime.cluster import lost_quorum
@@ -161,11 +160,10 @@ def test_members_whose_files_are_gone_refuse_writes_and_can_still_be_backed_up(
     with pytest.raises(Unavailable, match="is gone"):
         cluster.kv().put("key", b"lost", timeout=3)
 
+    with pytest.raises(raycons.ClusterError, match=r"a stop would lose its data: .*raycons backup"):
+        raycons.stop(cluster.name)
     cluster.backup(tmp_path / "last.backup")
     assert [each.pid for each in cluster.status().replicas] == pids
-    with pytest.warns(UserWarning, match=r"has lost the data of replicas \[1, 2, 3\]"):
-        raycons.stop(cluster.name)
-    with contextlib.suppress(ClusterNotFound):
-        raycons.stop(cluster.name, destroy=True)
+    raycons.stop(cluster.name, destroy=True)
     with raycons.restore(tmp_path / "last.backup", path=cluster_factory.root) as restored:
         assert restored.kv().get("key") == b"value"
