@@ -60,7 +60,7 @@ class Ledger:
 
     def add(self, order: Order) -> list[str]:
         self.orders.append(order)
-        self.by_id[order.id] = order
+        self.by_id[order.id] = Order(order.id, order.state)  # a Map shares no object
         return [each.label() for each in self.orders]
 
     def find(self, id: int) -> str:
