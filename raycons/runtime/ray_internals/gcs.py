@@ -106,17 +106,6 @@ def has_flag(name: str) -> bool:
     return bool(global_worker.gcs_client.internal_kv_get(name.encode(), _FLAGS, FLAG_TIMEOUT_S))
 
 
-@optional("")
-def first_value(name: str, value: str) -> str:
-    """The first value that any process has given this name. Raises as `set_flag` does."""
-    from ray._private.worker import global_worker
-
-    client, key = global_worker.gcs_client, name.encode()
-    if client.internal_kv_put(key, value.encode(), False, _FLAGS, FLAG_TIMEOUT_S):
-        return value
-    return (client.internal_kv_get(key, _FLAGS, FLAG_TIMEOUT_S) or b"").decode()
-
-
 @required
 def upload_package(digest: str, content: bytes) -> str:
     """Upload a zip file for runtime environments, and return its URI."""

@@ -16,9 +16,8 @@ snapshot        a job's function, with what workers need to run exactly its vers
 
 Have they changed?
 
-outline         names the edits of a replicated class since it was stored
+outline         names the edits of a replicated or durable class since it was stored
 statements      digests of the statements that give a name its value
-edits           decides whether the class of a durable actor was edited
 fingerprint     a digest of everything that determines the results of a function or class
 parts           digests that name the edits of a job's function, and cover its ObjectRefs
 class_code      the narrower digests that 0.9.0 stored for classes

@@ -15,6 +15,8 @@ from enum import Enum
 from types import FunctionType
 from typing import Any
 
+import msgspec
+
 from raycons.runtime.serialization.origins import module_of
 from raycons.runtime.user_code.class_code import instructions_digest
 from raycons.runtime.user_code.fingerprint import Hasher, _is_defined_by_user
@@ -33,6 +35,15 @@ type Sources = Mapping[str, Sequence[str]]  # digests of statements by name; "de
 # Dataclasses, attrs and named tuples generate these, in another way in each release.
 _GENERATED = re.compile(r"__\w+__(\.|$)|.*__annotate__$")
 _FIELD_TABLES = ("__dataclass_fields__", "__pydantic_fields__", "_field_defaults")
+
+
+class Digests(msgspec.Struct, frozen=True):
+    """An outline without its code, as durable actors store it."""
+
+    functions: dict[str, list[str]]
+    values: dict[str, list[bytes]]
+    members: dict[str, set[str]]
+    bases: dict[str, set[tuple[str, ...]]]
 
 
 class Outline(Hasher):
@@ -59,29 +70,39 @@ class Outline(Hasher):
         found |= {name: [read.of_value(*at) for at in each] for name, each in self._values.items()}
         return {name: sorted(each) for name, each in sorted(found.items()) if all(each)}
 
+    def digests(self) -> Digests:
+        """What `edits_since` needs in place of a copy of the code."""
+        return Digests(
+            {name: [*map(instructions_digest, each)] for name, each in self._functions.items()},
+            {name: [*each.values()] for name, each in self._values.items()},
+            dict(self._members),
+            dict(self._bases),
+        )
+
     def edits(self, old: Outline, before: Sources) -> list[str]:
         """What differs from a stored copy that had these `sources`, such as "Bank.withdraw"."""
-        now, found = self.sources(), {}
-        for name in self._functions.keys() & old._functions.keys():
+        return self.edits_since(old.digests(), before)
+
+    def edits_since(self, old: Digests, before: Sources) -> list[str]:
+        """As `edits`, for the `digests` of that copy."""
+        new, now, found = self.digests(), self.sources(), {}
+        for name in new.functions.keys() & old.functions.keys():
             if f"def {name}" not in now or now[f"def {name}"] != before.get(f"def {name}"):
-                ours, theirs = (
-                    [*map(instructions_digest, it._functions[name])] for it in (self, old)
-                )
+                ours, theirs = new.functions[name], old.functions[name]
                 # After a cell has run again, an object may still hold the earlier definition.
                 if _conflict(ours, theirs) or ("<" not in name and {*ours} - {*theirs}):
                     found[name] = "changed"
-        for name in now.keys() & before.keys() & old._values.keys():
-            values = (it._values[name].values() for it in (self, old))
-            if _conflict(now[name], before[name]) and _conflict(*values):
+        for name in now.keys() & before.keys() & old.values.keys():
+            if _conflict(now[name], before[name]) and _conflict(new.values[name], old.values[name]):
                 found[name] = "changed"
-        for kind in self._bases.keys() & old._bases.keys():
-            if self._bases[kind] - old._bases[kind]:
+        for kind in self._bases.keys() & old.bases.keys():
+            if self._bases[kind] - old.bases[kind]:
                 found[kind] = "changed"
-            added, removed = {*self._members[kind]}, {*old._members[kind]}
+            added, removed = {*self._members[kind]}, {*old.members[kind]}
             if kind in now and kind in before:  # constants, but no attribute that a call has set
                 added |= {it for it in now.keys() - before.keys() if it.startswith(f"{kind}.")}
                 removed |= {it for it in before.keys() - now.keys() if it.startswith(f"{kind}.")}
-            found |= dict.fromkeys(added - old._values.keys(), "added")
+            found |= dict.fromkeys(added - old.values.keys(), "added")
             found |= dict.fromkeys(removed - self._values.keys(), "removed")
         owners = {name.rpartition(".")[0] for name in found}
         return [f"{name} was {how}" for name, how in sorted(found.items()) if name not in owners]

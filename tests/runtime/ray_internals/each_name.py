@@ -91,7 +91,6 @@ def callers(name: str) -> dict[Any, Callable[[], object]]:
     return {
         gcs.actor_name: lambda: deadlock_detector._host_with(id),
         gcs.draining_nodes: lambda: nodes._exclusions_on_head([], {}),
-        gcs.first_value: lambda: gcs.first_value("b", "c"),
         gcs.has_flag: lambda: is_own_death("A worker died or was killed. Worker ID: 1"),
         gcs.has_package: lambda: ray_options.lost_upload(upload),
         gcs.implicit_resource: lambda: gcs.implicit_resource("a"),
