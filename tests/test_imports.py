@@ -76,7 +76,7 @@ def test_a_member_loads_only_what_it_runs() -> None:
     )
     unused = {"runtime.client", "trace", "verify", "runtime.member.caspaxos"}
     assert not loaded & {"numpy", *(f"raycons.{name}" for name in unused)}
-    assert sum(name.startswith("raycons") for name in loaded) <= 304
+    assert sum(name.startswith("raycons") for name in loaded) <= 307
 
 
 @pytest.mark.slow

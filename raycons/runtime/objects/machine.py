@@ -41,6 +41,7 @@ from raycons.runtime.state_machines.kv.objects import (
     CallOutcome,
     Checkpoint,
     CopyPart,
+    FetchResult,
     Install,
     LastCheckpoint,
     RunTimer,
@@ -381,6 +382,10 @@ class ObjectMachine(JournalingMachine):
     def query(self, data: bytes) -> bytes:
         """See KeyValueMachine. An empty answer means that the request is for `query_later`."""
         return self.queries.answer(data)
+
+    def query_early(self, data: bytes) -> bytes:
+        """See UserCode. A large result that seems to have been fetched could be dropped."""
+        return self.queries.answer(data, unless=FetchResult)
 
     def query_later(self, data: bytes, reply: Notify) -> None:
         """See UserCode."""

@@ -116,6 +116,9 @@ class UserCode(Protocol):
     def note_time(self, time_us: int) -> None:
         """The following queries run at this replicated time."""
 
+    def query_early(self, data: bytes) -> bytes:
+        """As `query`, for an answer that may never be sent; b"" if it cannot be prepared."""
+
     def query_later(self, data: bytes, reply: Notify) -> None:
         """Answer a question for which `query` has returned b"", in a later turn."""
 

@@ -20,7 +20,7 @@ from raycons.runtime.state_machines.journal import PIECE_BYTES, RECORD_BYTES
 from raycons.runtime.state_machines.kv.objects import Fetched, FetchResult, Status
 from tests.util.test_nesting import nested, on_stack
 
-from .group import Group, call_of
+from .group import Group, call_of, encode
 
 
 class Store:
@@ -111,6 +111,17 @@ def test_results_wait_for_their_callers_on_every_member(monkeypatch: pytest.Monk
         machine.step()
         assert host.files
         assert all(file.closed for file in host.files)
+
+
+def test_an_answer_that_is_only_prepared_does_not_give_up_a_result(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(large_results, "KEPT_BYTES", 4 * MIB)
+    (group := Group(Store, members=1)).restart(0, DiskHost())
+    fetch = FetchResult(group.commit(call_of("take", 3 * MIB))[0].id)
+    group.machines[0].query_early(encode([fetch]))
+    group.commit(call_of("take", 3 * MIB))
+    assert group.ask(fetch).status is Status.RETURNED
 
 
 def test_fetched_results_go_to_no_file_and_abandoned_ones_expire(

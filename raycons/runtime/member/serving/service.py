@@ -287,7 +287,8 @@ class ClientService:
         """Prepare the answers of reads while other members confirm them."""
         if self._has_resumed or not self._is_resuming():
             self._note_time(now)
-            self._requests.prepare_reads(self._state.applied[0], self._machine.query)
+            query = self._machine.query if self._user_code is None else self._user_code.query_early
+            self._requests.prepare_reads(self._state.applied[0], query)
 
     def _submit(self, client: ClientId, message: Submit, now: float) -> None:
         if not self._fits(client, message):

@@ -74,15 +74,18 @@ class Queries:
         self._may_answer = may_answer
         self._writing: set[tuple[int, str]] = set()  # the queries that have, with their version
 
-    def answer(self, data: bytes) -> bytes:
-        """See `Machine.query`. An empty answer means that the request is for `answer_later`."""
+    def answer(self, data: bytes, unless: type | None = None) -> bytes:
+        """See `Machine.query`. An empty answer means that the request is for `answer_later`.
+
+        The answer is also empty if the request has a query of the type `unless`.
+        """
         try:
             queries = _decode_queries(data)[:MAX_PER_STEP]
         except MALFORMED:
             queries = ()
         if (kinds := {*map(type, queries)}) <= _ONLY_KEYS:
             return KeyValueMachine.query(self._keys, data)
-        if any(map(self.isolated.is_risky, queries)) and self._may_answer():
+        if unless in kinds or (any(map(self.isolated.is_risky, queries)) and self._may_answer()):
             return b""
         if kinds == _ONLY_QUERIES and (outcomes := self._run_together(queries)):
             return _encode(outcomes)
