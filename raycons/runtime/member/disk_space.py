@@ -188,8 +188,6 @@ def adds_data(operation: Any, freeing: bool = False) -> bool:
         return any(len(result or b"") > RECORD_BYTES for result in operation.results)
     if isinstance(operation, Call):
         return len(operation.arguments) + len(operation.keywords) > RECORD_BYTES
-    if isinstance(operation, Install):
-        return len(operation.initial) > MIB
     if isinstance(operation, Enqueue | SetSchedule | Tick):
         return True
     return type(operation) in (

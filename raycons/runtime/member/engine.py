@@ -54,6 +54,7 @@ from raycons.consensus.contract import (
     StreamSnapshot,
     WriteNumber,
 )
+from raycons.consensus.messages import TimeoutNow
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.runtime.member.contract import Addresses
 from raycons.runtime.member.monitoring.report import (
@@ -221,6 +222,8 @@ class Engine:
         heartbeats, which are all that an idle leader receives. Other work has its own event or
         deadline.
         """
+        if type(message) is TimeoutNow and self._user_code and not self._user_code.can_serve:
+            return False  # the leader has not heard yet that this member is restoring
         if type(message) in self._peer_messages:
             self.replica.receive(sender, message, now)
         elif type(message) is Propose:

@@ -122,7 +122,7 @@ class ObjectMachine(JournalingMachine):
         self._is_leader = is_leader
         self.copy.timers.note_term(term)
 
-    def note_failure(self) -> None:
+    def distrust_queries(self) -> None:
         """See UserCode."""
         self.queries.isolated.distrust_all()
 

@@ -110,8 +110,12 @@ class UserCode(Protocol):
     def note_role(self, term: int, *, is_leader: bool) -> None:
         """The member has learned of an election."""
 
-    def note_failure(self) -> None:
-        """A member that has answered queries may have failed, so its clients come here."""
+    @property
+    def can_serve(self) -> bool:
+        """Whether its copy of the object is ready."""
+
+    def distrust_queries(self) -> None:
+        """Try queries in a child first, because the cluster could not afford a deadly one."""
 
     def note_time(self, time_us: int) -> None:
         """The following queries run at this replicated time."""

@@ -22,17 +22,14 @@ import select
 import signal
 import struct
 import threading
-import traceback
 import warnings
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Future
 from pathlib import Path
-from types import FrameType
 from typing import NoReturn
 
 from raycons.config import MIB
-from raycons.runtime.system import LINUX
+from raycons.runtime.system import LINUX, own
 from raycons.util import thread_locks
 
 CAN_FORK = LINUX  # the system libraries of macOS crash in a child
@@ -48,7 +45,9 @@ _PR_SET_PDEATHSIG = 1
 _LENGTH = struct.Struct("q")
 _DONE = -1  # in place of a length
 # What Python, SQLite and CUDA say in a child.
-_NEEDS_PARENT = re.compile(r"Bad file descriptor|disk I/O error|forked|initialization error")
+_NEEDS_PARENT = re.compile(
+    r"Bad file descriptor|disk I/O error|locking protocol|forked|initialization error"
+)
 
 Work = Callable[[], Iterable[bytes]]
 
@@ -67,10 +66,8 @@ def allow_waiting() -> Iterator[None]:
     Python runs a signal's handler during its own waits, but not during those of an extension.
     """
 
-    def answer(_: int, frame: FrameType | None) -> None:
-        modules = {each.f_globals.get("__name__") for each, _ in traceback.walk_stack(frame)}
-        if Future.__module__ not in modules:  # the threads of a pool are missing
-            _pulse[0] = (_pulse[0] + 1) % 256
+    def answer(*_: object) -> None:
+        _pulse[0] = (_pulse[0] + 1) % 256
 
     signal.signal(signal.SIGURG, answer)
     try:
@@ -97,6 +94,7 @@ class Child:
         cause: of its death, as in "the process was killed by SIGSEGV".
         cpu_s: the processor time that it has used, once it has ended.
         peak_bytes: its memory, including what it shared with the parent.
+        shared_bytes: the memory of the parent.
     """
 
     def __init__(
@@ -113,7 +111,7 @@ class Child:
         self.messages: deque[bytes] = deque()
         self.end: End | None = None
         self.cause = "ended"
-        self.cpu_s, self.peak_bytes = 0.0, 0
+        self.cpu_s, self.peak_bytes, self.shared_bytes = 0.0, 0, own.resident_bytes()
         self._on_news, self._left_bytes = on_news, left_bytes
         self._min_left_bytes = min(0, left_bytes() - SMALL_BYTES)
         self._pulse = mmap.mmap(-1, 1)

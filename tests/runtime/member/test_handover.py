@@ -64,7 +64,7 @@ class World(harness.World):
 
     def transfer(self, to: int) -> Any:
         self.client(self.leader(), ChangeMembership(1, 0, TransferLeadership(to)))
-        self.run(1)
+        self.run(5)
         return next(each for _, each in reversed(self.responses) if hasattr(each, "request"))
 
 
@@ -92,6 +92,13 @@ def test_a_transfer_waits_for_its_target_or_chooses_one_that_can_serve(world: Wo
     assert world.transfer(slow) == MembershipChanged(1, 0, slow)
 
 
+def test_a_restoring_member_declines_a_transfer_even_if_its_reports_are_lost(world: World) -> None:
+    leader, slow = world.leader(), min({1, 2, 3} - {world.leader()})
+    world.loses = lambda message: type(message) is CopyReport
+    world.restore(slow)
+    assert (world.transfer(slow).code, world.leader()) == (RefusalCode.UNAVAILABLE, leader)
+
+
 def test_members_without_trouble_send_no_reports(world: World) -> None:
     world.run(3)
     world.loses = lambda message: type(message) is CopyReport and pytest.fail("a report")
@@ -102,7 +109,7 @@ def test_all_members_learn_of_a_deadly_query_until_the_next_version(world: World
     isolated = [machine.queries.isolated for machine in world.machines.values()]
     isolated[0].note_deadly(["report"])
     world.run(1)
-    isolated[1].note_version(1)
+    isolated[1].begin_version(1)
     world.run(1)
     assert [each.deadly for each in isolated] == [("report",), (), ("report",)]
 

@@ -14,7 +14,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from multiprocessing.pool import ThreadPool
 from pathlib import Path
 from typing import Any
 
@@ -350,14 +350,16 @@ def test_after_a_failover_a_method_is_trusted_once_it_has_returned_in_a_child(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def runs_in_member() -> bool:
-        asked = Query("read", group.arguments("read", (lambda _: os.getpid(),)))
-        return bool(value(*wait(group, send(group, asked))) == os.getpid())
+        results = send(group, Query("read", group.arguments("read", (lambda _: os.getpid(),))))
+        is_direct = bool(results)
+        assert value(*wait(group, results)) == os.getpid()  # a child only tries it
+        return is_direct
 
     seconds, host = [0.0], ProcessHost(None)
     group = member(host)
     monkeypatch.setattr(host, "now", lambda: seconds[0])
     assert runs_in_member()
-    group.machines[0].note_failure()
+    group.machines[0].distrust_queries()
     assert [runs_in_member(), runs_in_member()] == [False, False]
     seconds[0] = 86400.0
     assert [runs_in_member(), runs_in_member()] == [False, True]
@@ -383,23 +385,35 @@ def test_queries_that_block_on_a_lock_stay_in_children_and_leave_one_for_other_m
             value(*wait(group, each))
 
 
-def test_a_child_that_waits_for_a_pool_of_threads_counts_as_hung() -> None:
-    def work() -> Iterator[bytes]:
-        with forks.allow_waiting():
-            yield pool.submit(bytes).result()
-
-    with ThreadPoolExecutor(1) as pool:
-        pool.submit(int).result()
-        child = forks.Child(work, lambda: None)
-        assert eventually(lambda: child.end) is forks.End.HUNG
-
-
-def test_the_retries_after_a_failover_share_one_child() -> None:
+def test_a_query_that_waits_for_a_thread_of_the_member_is_answered_by_the_member() -> None:
     group = member()
+    with ThreadPool(1) as group.objects[0].kept:
+        asked = retry(group, lambda box: box.kept.apply(os.getpid))  # type: ignore[attr-defined]
+        assert value(*wait(group, send(group, asked))) == os.getpid()
+
+
+def test_a_query_is_not_blamed_for_the_memory_that_others_use(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    sizes = iter([0])
+    monkeypatch.setattr(memory.MemoryLimit, "left_bytes", lambda _: next(sizes, -(2**40)))
+    group = member()
+    assert value(*wait(group, send(group, retry(group, lambda _: time.sleep(0.5))))) is None
+    assert group.machines[0].status()["isolated_queries"] == ()
+
+
+def test_the_queries_that_wait_share_one_child() -> None:
+    group = member()
+    group.machines[0].queries.isolated.note_deadly(["read"])
     asked = retry(group, lambda _: os.getpid())
     requests = [send(group, asked) for _ in range(50)]
     [pid] = {value(*wait(group, each)) for each in requests}
     assert pid != os.getpid()
+
+
+def test_a_slow_retry_does_not_run_in_the_member() -> None:
+    asked = retry(group := member(), lambda _: (time.sleep(0.3), os.getpid())[1])
+    assert value(*wait(group, send(group, asked))) != os.getpid()
 
 
 def test_a_slow_retry_delays_no_other_and_ends_at_the_limit(
@@ -424,12 +438,14 @@ def test_a_retry_that_hangs_only_in_a_child_is_answered_by_the_member() -> None:
 
 def test_a_retry_that_needs_an_open_file_is_answered_by_the_member(tmp_path: Path) -> None:
     def count_rows(box: Any) -> Any:
-        return box.kept.connection.execute("select count(*) from t").fetchone()
+        try:
+            return box.kept.connection.execute("select count(*) from t").fetchone()
+        except sqlite3.OperationalError:
+            return None
 
     group = member()
     group.objects[0].kept = Database(str(tmp_path / "file"))
     assert value(*wait(group, send(group, retry(group, count_rows)))) == (1,)
-    assert value(*wait(group, send(group, retry(group, lambda _: os.getpid())))) != os.getpid()
 
 
 def test_large_results_of_retries_fill_one_answer_at_a_time() -> None:

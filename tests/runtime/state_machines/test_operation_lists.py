@@ -103,7 +103,7 @@ TRAITS = {
     "Unschedule": "",
     "Tick": "adds",
     "Call": "adds shares",
-    "Install": "",  # only with a large initial object
+    "Install": "",
     "Checkpoint": "",
     "Digests": "",
     "Divergence": "",

@@ -74,9 +74,8 @@ class ObjectUpkeep:
     def _report(self, engine: Engine, now: float) -> None:
         """See `peer_copies`."""
         machine, copies = self._machine, engine.peer_copies
-        isolated, instance = machine.queries.isolated, machine.instance
-        isolated.note_version(0 if instance is None else instance.info.version)
-        version = isolated.version
+        machine.queries.note_version()
+        version = (isolated := machine.queries.isolated).version
         for report in copies.recent(now).values():
             if report.version == version:
                 isolated.note_deadly(report.deadly)

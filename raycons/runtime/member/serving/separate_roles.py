@@ -71,6 +71,8 @@ class ReplicaService(ClientService):
         self._next_request = random.getrandbits(48)
         self._due_request = 0  # the last forwarded command that the state machine had due
         self.due_placed: Index = 0  # the index of that command in the log
+        if self._user_code is not None:  # all replicas run queries, so one could kill all at once
+            self._user_code.distrust_queries()
 
     def leader_hint(self, leader: ReplicaId) -> ReplicaId:
         """See ClientService: the leader accepts no clients."""
@@ -88,7 +90,7 @@ class ReplicaService(ClientService):
         """See ClientService: the clients of a replica move without an election."""
         super().connection_lost(peer)
         if self._user_code and peer in self._replica.configuration.playing(Duty.REPLICA):
-            self._user_code.note_failure()
+            self._user_code.distrust_queries()
 
     def leader_elected(self, term: Term, leader: ReplicaId) -> None:
         """See ClientService: a leader runs no queries."""

@@ -155,7 +155,7 @@ class ClientService:
     def leader_elected(self, term: Term, leader: ReplicaId) -> None:
         """This member has learned of a leader."""
         if self._user_code is not None and self._last_leader not in (0, leader):
-            self._user_code.note_failure()
+            self._user_code.distrust_queries()
         self._last_leader = leader
         self.announce_leader(term, leader)
 
@@ -468,10 +468,12 @@ class ClientService:
     def _transfer(
         self, client: ClientId, request: int, action: TransferLeadership, now: float
     ) -> None:
-        if self._replica.role == "leader" and action.to == self._replica.id:
-            self._ports.respond(client, MembershipChanged(request, 0, action.to))
-            return
         to, unable = action.to, self.copies.unable(now)
+        if self._replica.role == "leader" and to == self._replica.id:
+            if self._user_code is None or self._user_code.can_serve:
+                self._ports.respond(client, MembershipChanged(request, 0, to))
+                return
+            unable.add(to)
         if unable and not to:
             to = min({*self.copies.able(now)} & {*self._replica.configuration.voters}, default=0)
         if to in unable or (unable and not to):  # the client keeps trying

@@ -89,6 +89,10 @@ class Host:
         """Do work in a copy of the process; None if there can be no such copy."""
         return None
 
+    def has_user_threads(self) -> bool:
+        """Whether the user's code has started threads, which such a copy would lack."""
+        return False
+
     def take_turn(self, *, is_alone: bool) -> None:
         """In such a copy: wait for the snapshots of other members, if they do not fit together."""
 

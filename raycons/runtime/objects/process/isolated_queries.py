@@ -5,16 +5,18 @@ queries to another one. So that member trusts no method for a few seconds, and a
 that has returned in a child. A method that has killed or blocked a child is never trusted again.
 One child runs all the queries that wait, because every client sends some after a failover.
 
-A query is answered from the state at the time of the fork. That is later than the moment at which
-the member was allowed to answer it, which every read level permits.
+A query is answered from the state at the time of the fork, or later. That is after the moment at
+which the member was allowed to answer it, which every read level permits.
 
-The member itself answers a query that needs its threads or its open files.
+A child lacks the member's threads and open files, so its outcome may be wrong. It therefore only
+tries a query, and the member runs it again, unless it is known to be deadly or slow.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -25,7 +27,7 @@ from msgspec.structs import astuple
 from raycons.config import MIB
 from raycons.runtime.objects.process.host import CALL_LIMIT_S, Host
 from raycons.runtime.state_machines.kv.objects import CallOutcome, Examine, Query, Status
-from raycons.runtime.system.forks import End, allow_waiting, needs_parent
+from raycons.runtime.system.forks import SMALL_BYTES, End, allow_waiting
 
 if TYPE_CHECKING:
     from raycons.runtime.system.forks import Child
@@ -91,7 +93,7 @@ class IsolatedQueries:
         self._waiting: list[_Task] = []
         self._runs: list[_Run] = []
         self._needs_member: set[str] = set()  # methods that hang in a child
-        self._trusted: set[str] | None = None  # None: all of them
+        self._trusted: set[str] | None = None  # None: all of them, until a member fails
         self._trusts_at = self._fork_at = 0.0
         if host.has_died_in_query:
             self.distrust_all()
@@ -109,10 +111,10 @@ class IsolatedQueries:
         """These have killed or blocked a child, maybe that of another member."""
         self.deadly = tuple(sorted({*self.deadly, *methods} - {""}))
 
-    def note_version(self, version: int) -> None:
-        """Forget what was wrong with older versions of the class."""
-        if version > self.version:
-            self.version, self.deadly, self._needs_member = version, (), set()
+    def begin_version(self, version: int) -> None:
+        """Forget what was known about the older code."""
+        self.version, self.deadly, self._needs_member = version, (), set()
+        self._trusted = None if self._trusted is None else set()
 
     def is_risky(self, asked: object) -> bool:
         """Whether a query belongs here."""
@@ -145,7 +147,9 @@ class IsolatedQueries:
             return
         tasks, child = self._take_tasks(now, is_restored), None
         if tasks:
-            work = partial(self._run_all, [task.asked for task in tasks])
+            # A query that waits for a missing thread would look like one that hangs.
+            waits = nullcontext if self._host.has_user_threads() else allow_waiting
+            work = partial(self._run_all, [task.asked for task in tasks], waits)
             child = self._host.fork(work, is_urgent=True)
             self._fork_at = now + FORK_RATIO * (self._host.now() - now)
         if child is not None:
@@ -175,15 +179,23 @@ class IsolatedQueries:
         # A request needs its first outcomes first.
         return sorted(tasks, key=lambda task: (task.method in doubtful, task.position))
 
-    def _run_all(self, queries: Sequence[Risky]) -> Iterator[bytes]:
-        """In the child."""
+    def _run_all(
+        self, queries: Sequence[Risky], waits: Callable[[], AbstractContextManager[None]]
+    ) -> Iterator[bytes]:
+        """In the child. An empty message means that the member should run the query."""
         size_bytes = 0
-        with allow_waiting():
+        with waits():
             for asked in queries:
-                began = self._host.now()
-                yield (data := _encode(self._answer(asked)))
+                began, outcome = self._host.now(), self._answer(asked)
+                is_slow = self._host.now() > began + SLOW_S
+                if type(asked) is Query and asked.method in self.deadly:
+                    is_final = True
+                else:  # a slow retry may have blocked the first member
+                    is_costly = type(asked) is Examine or (is_slow and asked.is_retry)
+                    is_final = is_costly and outcome.status is Status.RETURNED
+                yield (data := _encode(outcome) if is_final else b"")
                 size_bytes += len(data)
-                if size_bytes > MAX_CHILDREN * ANSWER_BYTES or self._host.now() > began + SLOW_S:
+                if size_bytes > MAX_CHILDREN * ANSWER_BYTES or is_slow:
                     return
 
     def _collect(self, run: _Run) -> None:
@@ -193,9 +205,12 @@ class IsolatedQueries:
             returned.add((task := tasks.popleft()).method)
             self._finish(task, partial(self._outcome_of, task, child.messages.popleft()))
             run.since = now
-        failure = ""
-        if tasks and end is End.HUNG and tasks[0].method not in self.deadly:
+        failure, has_grown = "", child.peak_bytes > child.shared_bytes + SMALL_BYTES
+        is_deadly = bool(tasks) and tasks[0].method in self.deadly
+        if tasks and end is End.HUNG and not is_deadly:
             self._needs_member.add(tasks[0].method)
+        elif tasks and end is End.OUT_OF_MEMORY and not (has_grown or is_deadly):
+            self._finish(task := tasks.popleft(), partial(self._outcome_of, task, b""))
         elif tasks and end not in (None, End.DONE):
             failure = f"the process that ran it {'hung' if end is End.HUNG else child.cause}"
         elif tasks and end is None and now > run.since + self._limit_s(tasks[0]):
@@ -220,10 +235,7 @@ class IsolatedQueries:
         return {task.method for task in tasks if task.request.since < time}
 
     def _outcome_of(self, task: _Task, message: bytes) -> CallOutcome:
-        outcome = _decode(message)
-        if outcome.status is not Status.RETURNED and needs_parent(outcome.text):
-            return outcome if task.method in self.deadly else self._answer(task.asked)
-        return outcome
+        return _decode(message) if message else self._answer(task.asked)
 
     def _limit_s(self, task: _Task) -> int:
         return CALL_LIMIT_S + (0 if task.method else self._host.whole_object_s())

@@ -66,6 +66,7 @@ class ProcessHost(Host):
         self.snapshot_deaths = self._deaths.words[SNAPSHOT_DEATHS]
         self.has_died_in_query = self._deaths.has_died_in_query
         self._memory = memory.MemoryLimit(memory_share)
+        self._threads = {*threading.enumerate()}  # of Python and Ray
         self._blocks = sys.getallocatedblocks()  # without the object
         self._watchdog: subprocess.Popen[bytes] | None = None
 
@@ -131,6 +132,13 @@ class ProcessHost(Host):
         except OSError as error:
             log.warning("event=no-child-process reason=%r", error)
             return None
+
+    def has_user_threads(self) -> bool:
+        """See Host."""
+        return any(
+            not each.name.startswith(("raycons", "asyncio_", "Dummy-"))
+            for each in {*threading.enumerate()} - self._threads
+        )
 
     def take_turn(self, *, is_alone: bool) -> None:
         """See Host."""

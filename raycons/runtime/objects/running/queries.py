@@ -85,6 +85,7 @@ class Queries:
             queries = ()
         if (kinds := {*map(type, queries)}) <= _ONLY_KEYS:
             return KeyValueMachine.query(self._keys, data)
+        self.note_version()
         if unless in kinds or (any(map(self.isolated.is_risky, queries)) and self._may_answer()):
             return b""
         if kinds == _ONLY_QUERIES and (outcomes := self._run_together(queries)):
@@ -104,6 +105,11 @@ class Queries:
             reply(self._answer_all(queries[:end], outcomes))
 
         self.isolated.add(cast(dict[int, Risky], risky), finish)
+
+    def note_version(self) -> None:
+        """The log may have brought a new version."""
+        if (instance := self._copy.instance) and instance.info.version > self.isolated.version:
+            self.isolated.begin_version(instance.info.version)
 
     def rebuild(self, methods: Iterable[str] = ()) -> None:
         """One of these queries, or a condition, has changed the copy."""

@@ -134,11 +134,15 @@ class Faults:
     # --- the user's code --------------------------------------------------------------------------
 
     def deadly_query(self, *, hangs: bool = False) -> None:
-        def ask(_: int) -> None:
+        def ask(number: int) -> None:
             with pytest.raises((raycons.Refused, raycons.Unavailable)):
-                self.cluster.state_machine(timeout=60).harm(hangs=hangs)
+                clusters[number % 4].state_machine(timeout=60).harm(hangs=hangs)
 
         pids = {each.pid for each in self._copies()}
+        # With separate roles, clients choose different replicas.
+        clusters = [
+            raycons.connect(NAME, client=raycons.ClientSettings(timeout_s=n)) for n in range(60, 64)
+        ]
         for _ in range(2):  # the second time, the member that has died is back
             with ThreadPoolExecutor(100) as pool:
                 [*pool.map(ask, (time.sleep(0.004) or n for n in range(100)))]
@@ -147,6 +151,8 @@ class Faults:
         harmed = self._folder / "harmed"
         assert len(pids & {*map(int, harmed.read_text().split())}) <= 1
         harmed.unlink()
+        for each in clusters:
+            each.close()
         self._upgrade().close()
         self._status(lambda it: not any(_copy_has(it, "isolated_queries")), "trust")
 
