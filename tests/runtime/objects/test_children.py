@@ -1,5 +1,6 @@
 """Snapshots and queries in forked processes, and the watchdog."""
 
+import contextlib
 import gc
 import mmap
 import os
@@ -446,6 +447,16 @@ def test_a_retry_that_needs_an_open_file_is_answered_by_the_member(tmp_path: Pat
     group = member()
     group.objects[0].kept = Database(str(tmp_path / "file"))
     assert value(*wait(group, send(group, retry(group, count_rows)))) == (1,)
+
+
+def test_a_member_with_an_sqlite_log_tries_no_query_in_a_child(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    group = member()
+    with contextlib.closing(sqlite3.connect(tmp_path / "file")) as connection:
+        connection.executescript("pragma journal_mode=wal; create table t(a)")
+        monkeypatch.delattr(os, "fork")
+        assert value(*wait(group, send(group, retry(group, lambda box: box.count)))) == 0
 
 
 def test_large_results_of_retries_fill_one_answer_at_a_time() -> None:

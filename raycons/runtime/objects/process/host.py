@@ -93,6 +93,10 @@ class Host:
         """Whether the user's code has started threads, which such a copy would lack."""
         return False
 
+    def shares_database(self) -> bool:
+        """Whether such a copy would share the index of an SQLite log, without its locks."""
+        return False
+
     def take_turn(self, *, is_alone: bool) -> None:
         """In such a copy: wait for the snapshots of other members, if they do not fit together."""
 

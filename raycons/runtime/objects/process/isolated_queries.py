@@ -167,8 +167,10 @@ class IsolatedQueries:
         waiting, self._waiting = self._waiting, []
         free = MAX_CHILDREN - len(self._runs)
         running = {run.tasks[0].method for run in self._runs}
+        shares_database = self._host.shares_database()  # a child would wait ten seconds in vain
         for task in (each for each in waiting if each.is_open):
-            if not (is_restored and self._can_isolate(task.method)):
+            is_futile = shares_database and task.method not in self.deadly
+            if is_futile or not (is_restored and self._can_isolate(task.method)):
                 self._finish(task, partial(self._answer, task.asked))
             elif task.method in self.deadly and now > task.request.since + CALL_LIMIT_S:
                 self._fail(task, "it has waited for earlier ones, which crash or hang")

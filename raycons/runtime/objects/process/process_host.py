@@ -22,6 +22,8 @@ from pathlib import Path
 from time import monotonic, sleep
 from typing import IO
 
+import psutil
+
 from raycons.config import KIB, MIB
 from raycons.runtime.objects.process.deaths import (
     FILE,
@@ -139,6 +141,11 @@ class ProcessHost(Host):
             not each.name.startswith(("raycons", "asyncio_", "Dummy-"))
             for each in {*threading.enumerate()} - self._threads
         )
+
+    def shares_database(self) -> bool:
+        """See Host."""
+        files = psutil.Process().open_files() if "sqlite3" in sys.modules else ()
+        return any(each.path.endswith("-shm") for each in files)
 
     def take_turn(self, *, is_alone: bool) -> None:
         """See Host."""
