@@ -27,6 +27,7 @@ _SECRET_VARIABLE = re.compile(
     r"|CONNECTION_STRING|WEBHOOK(?:_URL)?)(?:_?\d+)?"
 )
 _SETTING = re.compile(rf"(?i)false|/.*\.\w+|{_SECRET}")  # a switch, a file, or a placeholder
+_FILE = re.compile(r"[\w./=-]+\.[a-z]{2,7}")  # such as the key of an object in a bucket
 _WORD = re.compile(r"[A-Za-z][a-z_]{0,14}")
 
 _ELLIPSIS = r"(?:\.\.\.|…)"
@@ -145,7 +146,8 @@ def _secret_variables() -> Iterator[str]:
     for name in os.environ:
         if found := _match_variable(name):
             value = os.environ.get(name, "")
-            if not (_SETTING.fullmatch(value) or (found["vague"] and _WORD.fullmatch(value))):
+            is_name = found["vague"] and (_WORD.fullmatch(value) or _FILE.fullmatch(value))
+            if not (is_name or _SETTING.fullmatch(value)):
                 yield value
 
 

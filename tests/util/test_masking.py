@@ -65,6 +65,7 @@ def test_the_value_of_a_variable_with_a_secrets_name_is_masked(
         ("MAX_TOKENS", "100000"),
         ("USE_TOKEN", "false"),
         ("SORT_KEY", "created_at"),
+        ("S3_KEY", "data/input.csv"),
         ("GOOGLE_APPLICATION_CREDENTIALS", "/etc/account.json"),
     ],
 )

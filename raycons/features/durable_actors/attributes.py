@@ -3,18 +3,22 @@
 All are stored, also those in slots, except for the private ones that `__restore__` creates.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from datetime import date, timedelta
 from dis import Instruction, get_instructions
 from inspect import getmembers, iscoroutinefunction, isfunction, unwrap
 from itertools import pairwise
-from types import BuiltinFunctionType, CodeType, MemberDescriptorType
+from numbers import Number
+from types import BuiltinFunctionType, CodeType, MemberDescriptorType, NoneType
 from typing import Any
 
 from raycons.errors import BadArgument
 from raycons.runtime.serialization.origins import is_user_file
 
 _ABSENT = object()
+_DATA = NoneType, Number, str, bytes, date, timedelta, list, tuple, dict, set, frozenset, deque
 _LOOKUPS = ("LOAD_ATTR", "LOAD_SUPER_ATTR")  # the lowest bit of their argument marks a call
 
 _PYDANTIC_PRIVATE = "__pydantic_private__"  # the slot with a model's private attributes
@@ -40,7 +44,7 @@ class ObjectAttributes:
         }
         # Bytecode shows what `restore` cannot see: an assignment in a branch that has not run yet,
         # or of the object that `__init__` has assigned, such as None.
-        self.restored, self._updated = _assigned_in_restore(type(of))
+        self.restored, self._optional, self._updated = _assigned_in_restore(type(of))
 
     def current(self) -> Mapping[str, Any]:
         """The attributes to store."""
@@ -84,7 +88,8 @@ class ObjectAttributes:
             self._object.__restore__()
             for name, value in self._private().items():
                 old = before.get(name, _ABSENT)
-                if value is not old and (old is _ABSENT or name not in self._updated):
+                is_state = name in self._optional and old is not None and isinstance(old, _DATA)
+                if value is not old and (old is _ABSENT or not (is_state or name in self._updated)):
                     self.restored.add(name)
 
     def _all(self) -> dict[str, Any]:
@@ -102,7 +107,13 @@ class ObjectAttributes:
         return {name: each[name] for each in spaces for name in each if _is_private(name)}
 
     def _without_restored(self, fields: dict[str, Any]) -> dict[str, Any]:
-        return {name: value for name, value in fields.items() if name not in self.restored}
+        """A branch of `__restore__` may open a connection, but it may also reset a counter."""
+        return {
+            name: value
+            for name, value in fields.items()
+            if name not in self.restored
+            and (name not in self._optional or isinstance(value, _DATA))
+        }
 
 
 def restore_advice(name: str) -> str:
@@ -121,9 +132,11 @@ def builtin_base(kind: type) -> type | None:
 
 def assigned_globals(kind: type) -> list[str]:
     """The public variables outside of the object that methods assign, and `__restore__` doesn't."""
-    codes = [function.__code__ for _, function in getmembers(kind, isfunction)]
+    methods = {name: unwrap(function) for name, function in getmembers(kind, isfunction)}
+    # Not the wrappers of decorators, whose variables are caches or statistics.
+    codes = [it.__code__ for name, it in methods.items() if isfunction(it) and it.__name__ == name]
     assigned = {name for it in codes if is_user_file(it.co_filename) for name in _globals(it)}
-    restored = {name for code in _restoring_code(kind) for name in _globals(code)}
+    restored = {name for code, _ in _restoring_code(kind) for name in _globals(code)}
     return sorted(name for name in assigned - restored if name[0] != "_")
 
 
@@ -139,39 +152,46 @@ def _is_private(name: str) -> bool:
     return name[0] == "_" and not name.endswith("__")
 
 
-def _assigned_in_restore(kind: type) -> tuple[set[str], set[str]]:
-    """The private attributes that `__restore__` creates, and those that it updates, as by `+=`."""
-    created, updated = set(), set()
-    for code in _restoring_code(kind):
+def _assigned_in_restore(kind: type) -> tuple[set[str], set[str], set[str]]:
+    """The private attributes that `__restore__` creates, may create, and updates, as by `+=`."""
+    created, optional, updated = set[str](), set[str](), set[str]()
+    for code, is_called in _restoring_code(kind):
         steps = [*_steps(code)]
-        reads = {(it.argval, it.line_number) for it, _ in steps if it.opname == "LOAD_ATTR"}
-        for step, is_of_self in steps:
+        reads = {(it.argval, it.line_number) for it, *_ in steps if it.opname == "LOAD_ATTR"}
+        for step, is_of_self, is_certain in steps:
             if step.opname == "STORE_ATTR" and _is_private(step.argval):
                 if (step.argval, step.line_number) in reads:
                     updated.add(step.argval)
                 elif is_of_self:
-                    created.add(step.argval)
-    return created, updated
+                    (created if is_called and is_certain else optional).add(step.argval)
+    return created, optional, updated
 
 
-def _restoring_code(kind: type) -> list[CodeType]:
-    """That of `__restore__` and of the methods that it calls, but not of its threads and tasks."""
-    names, codes = ["__restore__"], []
-    for name in names:  # the loop appends to it
+def _restoring_code(kind: type) -> list[tuple[CodeType, bool]]:
+    """That of `__restore__` and of the methods that it calls, and whether each always runs.
+
+    This leaves out its threads and tasks.
+    """
+    calls, codes = [("__restore__", True)], []
+    for name, is_called in calls:  # the loop appends to it
         for function in filter(isfunction, (vars(cls).get(name) for cls in kind.__mro__)):
             if isfunction(function := unwrap(function)) and not iscoroutinefunction(function):
-                codes.append(function.__code__)
-                for step, is_of_self in _steps(function.__code__):
+                codes.append((function.__code__, is_called))
+                for step, is_of_self, is_certain in _steps(function.__code__):
                     is_call = step.opname in _LOOKUPS and (step.arg or 0) & 1
-                    if is_call and is_of_self and step.argval not in names:
-                        names.append(step.argval)
+                    call = step.argval, is_called and is_certain
+                    if is_call and is_of_self and call not in calls:
+                        calls.append(call)
     return codes
 
 
-def _steps(code: CodeType) -> Iterator[tuple[Instruction, bool]]:
-    """The instructions of a method, and whether each follows a load of `self`."""
+def _steps(code: CodeType) -> Iterator[tuple[Instruction, bool, bool]]:
+    """The instructions of a method, whether each follows a load of `self`, and always runs."""
+    branch_end = 0
     steps = (step for step in get_instructions(code) if step.opname != "EXTENDED_ARG")
     for before, step in pairwise(steps):
         loaded = before.argval[-1:] if type(before.argval) is tuple else (before.argval,)
         is_variable = "LOAD_FAST" in before.opname or before.opname == "LOAD_DEREF"
-        yield step, is_variable and loaded == code.co_varnames[:1]
+        yield step, is_variable and loaded == code.co_varnames[:1], step.offset >= branch_end
+        skipped = len(code.co_code) if step.opname == "RETURN_VALUE" else step.jump_target
+        branch_end = max(branch_end, skipped or 0)

@@ -167,7 +167,9 @@ class DurableClass[T]:
         ours = {"name": name, "cluster": cluster, "timeout": timeout}
         given = {key: value for key, value in ours.items() if value or value == 0}
         version, before = self.__durable__
-        return DurableClass(self.__wrapped__, version, {**before, **given, **guarded(options)})
+        known = {**before, **given}
+        owner = f"{self.__wrapped__.__qualname__} {known.get('cluster')} {known.get('name')}"
+        return DurableClass(self.__wrapped__, version, known | guarded(options, owner))
 
     def remote(self, *arguments: Any, **named: Any) -> DurableActor:
         """Find the running actor, restart it from its stored state, or create it.

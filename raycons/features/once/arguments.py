@@ -23,6 +23,7 @@ from raycons.runtime.user_code.contents import array_bytes, is_array
 ArgumentDigests = dict[str, bytes]  # by position from 1 on, or by keyword; b"": not plain data
 
 _AS_TEXT = Number | Decimal | PurePath | UUID | datetime.date | datetime.time | datetime.timedelta
+_skipped_changes: set[tuple[bytes | None, bytes | None]] = set()  # before, and after
 
 
 def digest_arguments(
@@ -49,10 +50,15 @@ def digest_arguments(
 def differing_argument(stored: ArgumentDigests, given: ArgumentDigests) -> str:
     """The first argument that differs, or that only one of two calls has; "": there is none."""
     for name in given | stored:
-        digests = {stored.get(name), given.get(name)}
-        if len(digests) > 1 and b"" not in digests:
+        old, new = stored.get(name), given.get(name)
+        if old != new and b"" not in (old, new) and (new, old) not in _skipped_changes:
             return name
     return ""
+
+
+def note_skipped(given: ArgumentDigests, after: ArgumentDigests) -> None:
+    """A step does not run again, which has changed its arguments. Later steps got those values."""
+    _skipped_changes.update((given[name], after[name]) for name in given.keys() & after.keys())
 
 
 def _digest(value: Any) -> bytes:

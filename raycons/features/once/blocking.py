@@ -89,7 +89,8 @@ class Once(NotPicklable):
                     except LOST as error:  # of a lock that the step itself held
                         failed = error
                         raise
-                    self._store_result(name, call, finished[0], lock, token)
+                    ended = call.ended(digest_arguments(function, arguments, named))
+                    self._store_result(name, ended, finished[0], lock, token)
                     return finished[0]
             except LOST:
                 if failed is not None:

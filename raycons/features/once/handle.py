@@ -20,7 +20,12 @@ from raycons.features.kv.fencing import Holdable
 from raycons.features.kv.handle import AsyncKv
 from raycons.features.kv.parts import get_parts, put_parts
 from raycons.features.locks.handles import AsyncLock, lock_claim_request
-from raycons.features.once.arguments import ArgumentDigests, differing_argument, digest_arguments
+from raycons.features.once.arguments import (
+    ArgumentDigests,
+    differing_argument,
+    digest_arguments,
+    note_skipped,
+)
 from raycons.features.once.nesting import (
     RunningStep,
     RunningSteps,
@@ -61,6 +66,7 @@ class _StepRecord(msgspec.Struct, array_like=True):
     parts: int = 0  # 0: `answer` has the whole result
     file: str = ""  # of the function
     arguments: ArgumentDigests | None = None  # None: an earlier release has stored the record
+    changed: ArgumentDigests = {}  # the arguments that the step has changed, afterward
 
 
 class StepCall(NamedTuple):
@@ -68,6 +74,11 @@ class StepCall(NamedTuple):
 
     step: Callable[..., Any]
     arguments: ArgumentDigests
+    changed: ArgumentDigests = {}  # noqa: RUF012
+
+    def ended(self, after: ArgumentDigests) -> StepCall:
+        """The call, once the step has run and left its arguments like this."""
+        return self._replace(changed=dict(after.items() - self.arguments.items()))
 
 
 class StepResult:
@@ -121,6 +132,7 @@ class StepResultStore:
                 f"step {name!r} has already run with another value for argument {argument}: put "
                 f"the value in the step's name, or call cluster.once.delete({name!r}) first"
             )
+        note_skipped(call.arguments, stored.changed)
         register_classes_of(call.step)
         parts = await get_parts(self._kv, key + b"/%d/" % stored.token, stored.parts)
         if parts is None:
@@ -141,7 +153,9 @@ class StepResultStore:
             ) from error
         kv, key = self._kv, self._key(name)
         origin = origin_of(call.step)
-        stored = _StepRecord(str(origin), b"", file=origin.file, arguments=call.arguments)
+        stored = _StepRecord(
+            str(origin), b"", file=origin.file, arguments=call.arguments, changed=call.changed
+        )
         if len(data) + len(msgspec.msgpack.encode(stored)) < self._part_bytes - 1024:
             stored.answer = data
         else:
@@ -223,8 +237,9 @@ class AsyncOnce(NotPicklable):
                     except LOST as error:  # of a lock that the step itself held
                         failed = error
                         raise
+                    ended = call.ended(digest_arguments(step, arguments, named))
                     await retry_until_served(
-                        partial(self._answers.store, name, call, finished[0], lock, token)
+                        partial(self._answers.store, name, ended, finished[0], lock, token)
                     )
                     return finished[0]
             except LOST:

@@ -137,3 +137,4 @@ def test_a_class_whose_methods_keep_state_in_a_variable_is_refused() -> None:
     with pytest.raises(raycons.BadArgument, match="assign total, which a restart would lose"):
         raycons.durable(Counter)
     raycons.durable(Cache)
+    raycons.durable(type("Decorated", (), {"count": Counter.add}))  # as by a decorator's wrapper

@@ -388,6 +388,20 @@ class UsedByRestore(InInit):
         self._count = 0
 
 
+class ResetInABranch(InInit):
+    is_new_day = False
+
+    def __restore__(self) -> None:
+        self.roll_over()
+        if not self.is_new_day:
+            return
+        self._count = 0
+
+    def roll_over(self) -> None:
+        if self.is_new_day:
+            self._count = 0
+
+
 def shared_by_the_class() -> type:
     class Shared:
         _counted: ClassVar[list[int]] = []
@@ -399,7 +413,7 @@ def shared_by_the_class() -> type:
     return Shared
 
 
-PRIVATE = [InInit, InClass, InSlot, BesideCache, Mangled, InModel, UsedByRestore]
+PRIVATE = [InInit, InClass, InSlot, BesideCache, Mangled, InModel, UsedByRestore, ResetInABranch]
 
 
 @pytest.mark.parametrize("kind", [*PRIVATE, None])

@@ -125,6 +125,19 @@ async def test_a_step_refuses_other_plain_arguments(
 
 
 @in_an_office
+async def test_a_rerun_passes_although_a_step_has_changed_its_argument(office: Office) -> None:
+    def grow(rows: list[str]) -> None:
+        rows.append("more")
+
+    once = AsyncOnce(office.connect())
+    for rows in ["row"], ["row"]:
+        for name in "abc":
+            await once(name, grow, rows)
+    with pytest.raises(BadArgument, match="argument 1"):
+        await once("c", grow, ["other"])
+
+
+@in_an_office
 async def test_a_step_compares_no_objects_and_nothing_of_an_old_record(office: Office) -> None:
     client = office.connect()
     once, cycle = AsyncOnce(client), list[Any]()

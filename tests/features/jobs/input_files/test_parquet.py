@@ -91,7 +91,18 @@ def test_what_lies_beside_the_tables_is_left_out(tmp_path: Path) -> None:
             list_tables(source)  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize("other", ["june.txt", "july.csv.zip", "2026/august", "licenses.xlsx"])
+@pytest.mark.parametrize(
+    "other",
+    [
+        "june.txt",
+        "july.csv.zip",
+        "2026/august",
+        "licenses.xlsx",
+        "authors.txt",
+        "changelog.avro",
+        "license_plates.txt",
+    ],
+)
 def test_a_folder_with_files_that_cannot_be_read_is_refused(tmp_path: Path, other: str) -> None:
     write(tmp_path / "may.csv", "id\n1\n")
     write(tmp_path / other, "id\n2\n")

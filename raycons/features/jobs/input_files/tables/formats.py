@@ -26,10 +26,10 @@ _COMPRESSIONS = ("gz", "gzip", "bz2", "xz", "zst", "zstd", "lz4")
 _DESCRIPTIONS = ("dataset_info.json", "dataset_infos.json", "dataset_dict.json")
 # Files that describe a dataset, and have none of its rows.
 _COMPANION = re.compile(
-    r"(readme|licen[cs]e|copying|notice|citation|authors|changelog|(md5|sha\d+|check)sums?)"
-    r"([-_.]\w+)??(\.(md|txt|rst|html|pdf|cff|bib))?|manifest|(metadata|schema)\.ya?ml"
-    r"|.*\.(md5|sha\d+|dvc|csv\.metadata)",
-    re.IGNORECASE,
+    r"((?i:readme|licen[cs]e|(md5|sha\d+|check)sums?)|LICEN[CS]E-[A-Z]+"
+    r"|COPYING|NOTICE|CITATION|AUTHORS|CHANGELOG)(?i:\.(md|txt|rst|html|pdf|cff|bib))?"
+    r"|(?i:(readme[-_.]\w+|changelog)\.(md|rst)|manifest|(metadata|schema)\.ya?ml"
+    r"|.*\.(md5|sha\d+|dvc|csv\.metadata))"
 )
 EXPECTED = (
     "expected .parquet, .jsonl, .json, .csv or .tsv (text may be compressed as .gz, .bz2, .xz, "

@@ -69,6 +69,19 @@ def shared_variables(id: str) -> dict[str, str]:
     return dict(json.loads(kv_get(_NAMESPACE, id) or b"{}")) if id else {}
 
 
+def name_variables(name: str, id: str) -> None:
+    """Let `named_variables` find the values with this id, unless others have that name, too."""
+    kv_put_if_absent(_NAMESPACE, f"name {name}", id.encode())
+    if kv_get(_NAMESPACE, f"name {name}") != id.encode():
+        kv_put_if_absent(_NAMESPACE, f"ambiguous {name}", b"1")
+
+
+def named_variables(name: str) -> dict[str, str]:
+    """As `shared_variables`, but a name also holds in the next Ray."""
+    id = b"" if kv_get(_NAMESPACE, f"ambiguous {name}") else kv_get(_NAMESPACE, f"name {name}")
+    return shared_variables((id or b"").decode())
+
+
 def receive_variables() -> bool:
     """In a worker: set the program's variables, once. Returns False if Ray no longer has them."""
     if id := os.environ.get(ID_VARIABLE):

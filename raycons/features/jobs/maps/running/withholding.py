@@ -12,6 +12,8 @@ from typing import Any
 from raycons.errors import BadArgument
 from raycons.features.jobs.maps.running.variables import (
     can_share,
+    name_variables,
+    named_variables,
     share_variables,
     shared_variables,
 )
@@ -72,22 +74,28 @@ def withhold(environment: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, 
 class _Withheld(str):
     """A value that is pickled as a reference to Ray's head."""
 
-    __slots__ = ()
+    __slots__ = ("name",)
+    name: str  # by which a class that an earlier Ray has stored finds the value
 
     def __reduce_ex__(self, protocol: object) -> tuple[Any, ...]:
-        return Reference, (share_variables({"": str(self)}) if can_share() else "",)
+        if id := share_variables({"": str(self)}) if can_share() else "":
+            name_variables(self.name, id)
+        return Reference, (f"{id} {self.name}",)
 
 
 class Reference(str):
-    """The id under which Ray's head holds a value. Stored durable actors name this class."""
+    """The id and name of a value that Ray's head holds. Stored durable actors name this class."""
 
     __slots__ = ()
 
 
-def guarded(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return Ray's options in a form whose pickle has no secret of their `env_vars`."""
+def guarded(options: Mapping[str, Any], owner: str) -> dict[str, Any]:
+    """Return Ray's options for `owner` in a form whose pickle has no secret of their `env_vars`."""
     _, withheld = withhold(options.get("runtime_env") or {})
-    return _with_variables(options, {name: _Withheld(it) for name, it in withheld.items()})
+    values = {name: _Withheld(it) for name, it in withheld.items()}
+    for name, value in values.items():
+        value.name = f"{owner} {name}"
+    return _with_variables(options, values)
 
 
 def revealed(options: Mapping[str, Any], remedy: str) -> dict[str, Any]:
@@ -95,7 +103,8 @@ def revealed(options: Mapping[str, Any], remedy: str) -> dict[str, Any]:
     values = {}
     for name, value in ((options.get("runtime_env") or {}).get("env_vars") or {}).items():
         if isinstance(value, Reference):
-            if not (found := shared_variables(str(value))):
+            id, _, shared_name = value.partition(" ")
+            if not (found := shared_variables(id) or named_variables(shared_name)):
                 raise BadArgument(f"{name} in env_vars was lost when Ray stopped: {remedy}")
             values[name] = found[""]
         elif isinstance(value, _Withheld):

@@ -2,6 +2,7 @@
 
 import json
 import os
+import pickle
 import secrets
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,6 +18,7 @@ from raycons.features.autostart import kill_program, running_programs
 from raycons.features.durable_actors.finding import find_host
 from raycons.features.jobs.maps import arguments
 from raycons.features.jobs.maps.running import ray_options, variables
+from raycons.features.jobs.maps.running.withholding import guarded, revealed
 from tests.features.jobs.map_batches.files import column, write_ids
 from tests.waiting import eventually
 
@@ -124,3 +126,18 @@ def test_a_durable_actor_gets_the_env_vars_that_are_not_stored(cluster: Cluster)
     with pytest.raises(raycons.BadArgument, match="SHOP_KEY in env_vars was lost"):
         restart()
     assert ray.get(Shop.options(name="shop").remote().read.remote(), timeout=120) == expected
+
+
+@pytest.mark.usefixtures("ray_session")
+def test_a_stored_class_finds_the_value_that_its_program_gives_to_the_next_ray() -> None:
+    def stored(value: str) -> Any:
+        options = {"runtime_env": {"env_vars": {"SHOP_KEY": value}}}
+        return pickle.loads(pickle.dumps(guarded(options, "Mailer")))
+
+    old = stored("first")
+    _internal_kv_del(b"", del_by_prefix=True, namespace=variables._NAMESPACE)
+    stored("second")
+    assert revealed(old, "")["runtime_env"]["env_vars"] == {"SHOP_KEY": "second"}
+    stored("of another actor")
+    with pytest.raises(raycons.BadArgument, match="SHOP_KEY in env_vars was lost"):
+        revealed(old, "")
