@@ -138,7 +138,7 @@ class ProcessHost(Host):
     def has_user_threads(self) -> bool:
         """See Host."""
         return any(
-            not each.name.startswith(("raycons", "asyncio_", "Dummy-"))
+            not each.name.startswith(("raycons", "asyncio_", "uvloop_", "Dummy-"))
             for each in {*threading.enumerate()} - self._threads
         )
 

@@ -38,7 +38,10 @@ def stress(sandbox: Sandbox, folder: Path, setup: str, faults: list[str]) -> Non
 @pytest.mark.timeout(1000)
 @pytest.mark.parametrize(
     ("setup", "faults"),
-    [("raft", ["deadly_timers", "full_disk"]), ("roles", ["deadly_query", "slow_restore"])],
+    [
+        ("raft", ["deadly_timers", "full_disk", "hanging_query"]),
+        ("roles", ["deadly_query", "slow_restore"]),
+    ],
 )
 def test_a_few_faults(sandbox: Sandbox, tmp_path: Path, setup: str, faults: list[str]) -> None:
     stress(sandbox, tmp_path, setup, faults)
