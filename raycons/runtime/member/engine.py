@@ -545,6 +545,12 @@ class Engine:
         """What the other members have reported about a user's object."""
         return self._service.copies
 
+    def redirect_clients(self, substitute: ReplicaId) -> None:
+        """This member cannot serve, but that one can; 0 ends this."""
+        self._service.copies.substitute = substitute
+        if substitute:  # a query's last attempt would wait here
+            self._requests.fail_confirmed_reads("it is not ready to serve the object")
+
     def report_copy(self, report: CopyReport) -> None:
         """Send a report to the other members that apply the log."""
         for peer in self.configuration.peers:

@@ -385,7 +385,7 @@ class ObjectMachine(JournalingMachine):
 
     def query_early(self, data: bytes) -> bytes:
         """See UserCode. A large result that seems to have been fetched could be dropped."""
-        return self.queries.answer(data, unless=FetchResult)
+        return self.queries.answer(data, unless=FetchResult) if self.can_serve else b""
 
     def query_later(self, data: bytes, reply: Notify) -> None:
         """See UserCode."""

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
+import msgspec
 import pytest
 
 from raycons.runtime.member.process.object_upkeep import UPKEEP_S, ObjectUpkeep
@@ -11,6 +12,7 @@ from raycons.runtime.member.protocol import (
     ChangeMembership,
     CopyReport,
     MembershipChanged,
+    Read,
     RefusalCode,
     TransferLeadership,
 )
@@ -80,6 +82,18 @@ def test_a_restoring_leader_hands_over_to_the_first_member_that_is_ready(world: 
     world.hosts[ready].finish()
     world.run(1)
     assert world.leader() == ready
+
+
+def test_a_restoring_leader_refuses_the_reads_that_wait_without_counting_them(world: World) -> None:
+    leader, (_, ready) = world.leader(), {1, 2, 3} - {world.leader()}
+    world.restore(1, 2, 3)
+    world.submit(leader, b"")  # which it cannot apply
+    world.run(1)
+    world.client(leader, Read(77, 0, 0, msgspec.msgpack.encode([Query("report", b"")])))
+    world.hosts[ready].finish()
+    world.run(2)
+    [refusal] = [each for _, each in world.responses if getattr(each, "request", 0) == 77]
+    assert refusal.code == RefusalCode.UNAVAILABLE
 
 
 def test_a_transfer_waits_for_its_target_or_chooses_one_that_can_serve(world: World) -> None:

@@ -94,7 +94,7 @@ class ObjectUpkeep:
         if now >= self._unable_since + HANDOVER_S:
             # If this member has stopped at a call, one that is not past it would stop there, too.
             able = copies.able(now, engine.state.applied[0] + (self._host.stopped is not None))
-        copies.substitute = self._random.choice(able) if able else 0
+        engine.redirect_clients(self._random.choice(able) if able else 0)
         if able and engine.is_leader and not engine.replica.transferee:
             engine.replica.transfer(copies.substitute, now)  # it refuses a learner
 
