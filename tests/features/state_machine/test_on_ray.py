@@ -261,11 +261,16 @@ def test_two_dropped_calls_stay_dropped_also_on_a_new_member(
 ) -> None:
     cluster = cluster_factory.start(state_machine=Bank, replicas=1, client=PATIENT)
     assert cluster.state_machine().deposit("ann") == 1
-    with pytest.raises(raycons.OutcomeUnknown):
-        cluster.state_machine(timeout=2).convert(str(module := tmp_path / "module"))
+    module = tmp_path / "module"
+
+    async def call_both() -> list[Any]:
+        async with await aio.connect(cluster.name) as other:
+            await (bank := other.state_machine(timeout=2)).blob(0)
+            calls = bank.convert(str(module)), bank.crash()  # they share an entry
+            return await asyncio.gather(*calls, return_exceptions=True)
+
+    assert all(isinstance(each, raycons.OutcomeUnknown) for each in asyncio.run(call_both()))
     eventually(lambda: (each := copy_of(cluster)) and each.stopped_at and each.name == "Bank")
-    with pytest.raises(raycons.OutcomeUnknown):
-        cluster.state_machine(timeout=5).crash()
     drop_named_call(cluster, "convert")
     module.touch()
     drop_named_call(cluster, "crash")

@@ -69,7 +69,7 @@ from raycons.runtime.state_machines.sessions.commands import SHARED_FORMAT
 from raycons.runtime.transport.contract import ClientId
 
 TAIL_BYTES = MIB  # of the log in one answer, which bounds the work of a turn
-RESUMING = "it is deleting the keys and items that expired while the cluster was stopped"
+RESUMING = "it has not caught up since it has started: see `raycons status`"
 
 _ReadyRead = tuple[Read, float, float]  # with the age of the state, and when it was ready
 

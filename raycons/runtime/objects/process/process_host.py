@@ -126,6 +126,7 @@ class ProcessHost(Host):
 
         def unrecorded() -> Iterator[bytes]:  # the file is about the parent
             self.progress, self._deaths = [0, 0], DeathRecord(map_file(None))
+            self.on_wake = lambda: None  # uvloop would abort without its files
             yield from work()
 
         niceness = 0 if is_urgent else forks.NICENESS
