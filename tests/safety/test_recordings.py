@@ -201,6 +201,12 @@ UNRECORDED = {
     "features/state_machine/test_on_ray.py::OLD_CLIENT": "a program of the last release",
     "features/state_machine/test_determinism_on_ray.py": "calls of a class, and a single write",
     "features/state_machine/test_upgrades_on_ray.py": "programs of a user's own",
+    "features/state_machine/stress": "it has its own oracle, and writes a key only to probe a disk",
+    "features/durable_actors/on_ray/test_edits.py": "it deletes a record, to imitate an old actor",
+    "features/once/test_steps.py::test_a_step_compares_no_objects_and_nothing_of_an_old_record": (
+        "it shortens a record, to imitate an old one"
+    ),
+    "dashboard/on_ray/test_views.py": "single writes, which the pages must show",
     "runtime/cluster/test_nodes.py::test_everything_is_killed_and_ray_starts_anew": (
         "its process is killed, and writes its history by itself"
     ),

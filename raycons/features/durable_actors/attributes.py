@@ -3,10 +3,10 @@
 All are stored, also those in slots, except for the private ones that `__restore__` creates.
 """
 
+import datetime
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from datetime import date, timedelta
 from dis import Instruction, get_instructions
 from inspect import getmembers, iscoroutinefunction, isfunction, unwrap
 from itertools import pairwise
@@ -18,7 +18,8 @@ from raycons.errors import BadArgument
 from raycons.runtime.serialization.origins import is_user_file
 
 _ABSENT = object()
-_DATA = NoneType, Number, str, bytes, date, timedelta, list, tuple, dict, set, frozenset, deque
+_TIMES = datetime.date, datetime.timedelta
+_DATA = NoneType, Number, str, bytes, *_TIMES, list, tuple, dict, set, frozenset, deque
 _LOOKUPS = ("LOAD_ATTR", "LOAD_SUPER_ATTR")  # the lowest bit of their argument marks a call
 
 _PYDANTIC_PRIVATE = "__pydantic_private__"  # the slot with a model's private attributes
