@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from raycons.lab.simulation.mutants.patch import Patch
+from raycons.selftest.mutants.patch import Patch
 
 
 def assert_found(function: Any, old: str, new: str, test: Callable[[], None]) -> None:

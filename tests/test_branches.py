@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.lab.simulation.mutants.patch import Patch
+from raycons.selftest.mutants.patch import Patch
 from tools.branches import Branch, compare, pause_for_planted_bugs, recorder, unreached
 
 MODULE = """\

@@ -46,7 +46,7 @@ def test_clients_load_no_engine() -> None:
 @pytest.mark.usefixtures("processes")
 def test_only_the_process_of_a_gateway_loads_the_gateway() -> None:
     loaded = loaded_by(
-        "import raycons.aio, raycons.features.durable_actors.handles, raycons.lab.chaos.run",
+        "import raycons.aio, raycons.features.durable_actors.handles, raycons.selftest.chaos.run",
         "import raycons.runtime.cluster.supervision.supervising",
         "import raycons.runtime.member.process.lifecycle",
         ALL_COMMANDS,

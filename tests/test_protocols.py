@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.lab.simulation.mutants.synod import all_synod_mutants
+from raycons.selftest.mutants.synod import all_synod_mutants
 from tests.cli.sandbox import Sandbox
 from tests.docs.first_job import blocks
 

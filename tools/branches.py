@@ -48,7 +48,7 @@ def recorder(package: Path) -> Coverage:
 def pause_for_planted_bugs(coverage: Coverage, monkeypatch: pytest.MonkeyPatch) -> None:
     """Record nothing from the start of each `Patch` to its end."""
     # This imports the measured package, so it has to follow the start of the recorder.
-    from raycons.lab.simulation.mutants.patch import Patch
+    from raycons.selftest.mutants.patch import Patch
 
     def enter(patch: Patch) -> Patch:
         if Coverage.current() is coverage:

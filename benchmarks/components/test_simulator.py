@@ -3,7 +3,7 @@
 import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
-from raycons.lab.simulation.campaign import PROTOCOLS, simulate
+from raycons.selftest.simulation.campaign import PROTOCOLS, simulate
 
 
 @pytest.mark.slow

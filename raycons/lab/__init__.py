@@ -12,7 +12,7 @@ The public names are imported on first use. The packages behind them:
 
     variants      members with changed rules, or with slow and cut links
     nodes         a user's own protocol, and a host that runs it without I/O
-    simulation    the protocols in virtual time, with faults, checks and planted bugs
+    simulation    the protocols in virtual time, with simulated disks and networks
     chaos         faults on real clusters, and checks of what the clients saw
     bench         measurements of real clusters, and the demo
     grids         measurements of every combination of some parameters

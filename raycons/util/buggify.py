@@ -6,7 +6,7 @@ behind rare choices, so the simulator makes them often.
 
 A mark is only an attribute of the method. There is no switch, and no additional code runs outside
 the simulator. The simulator replaces the marked methods on the objects of its own members
-(`raycons.lab.simulation.nemesis.buggify` defines what each replacement does).
+(`raycons.lab.simulation.buggify` defines what each replacement does).
 """
 
 from collections.abc import Callable, Iterator

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from raycons.cli import main, output
-from raycons.lab.simulation.mutants import all_mutants, find
+from raycons.selftest.mutants import all_mutants, find
 
 FAST = ["mutants", "--campaigns", "2", "--seeds", "3"]
 HARDLY = ["--campaigns", "1", "--seeds", "1", "--seconds", "0.001"]

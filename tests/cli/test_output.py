@@ -19,9 +19,9 @@ from raycons.lab.bench.demo.run import DemoReport
 from raycons.lab.bench.harness import arena
 from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.chaos.proofs import Proof
-from raycons.lab.simulation.campaign import SeedFailure
-from raycons.lab.simulation.mutants.detection import MutantResult, MutationReport
 from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
+from raycons.selftest.mutants.detection import MutantResult, MutationReport
+from raycons.selftest.simulation.campaign import SeedFailure
 from tests.cli.sandbox import Sandbox
 from tests.lab.report.suites import fill
 

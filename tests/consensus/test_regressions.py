@@ -1,7 +1,7 @@
 """Failures of other systems, each with its scenario, and with the bug that makes it fail here.
 
 Those that need a whole member, with its state, its store and its clients, are in
-`tests/lab/simulation/regressions`.
+`tests/selftest/simulation/regressions`.
 """
 
 import re
@@ -13,8 +13,8 @@ import pytest
 
 from raycons.consensus.common.outbox import Outbox
 from raycons.consensus.raft.log import Log
-from raycons.lab.simulation.mutants import find
-from raycons.lab.simulation.mutants.patch import Patch
+from raycons.selftest.mutants import find
+from raycons.selftest.mutants.patch import Patch
 
 from .runner import run_scenario
 from .test_scenarios import SCENARIOS

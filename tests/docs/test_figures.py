@@ -19,9 +19,9 @@ from raycons.lab.bench.runs import Spread
 from raycons.lab.bench.suite.profiles import plan_of
 from raycons.lab.bench.work.queues import QueueReport
 from raycons.lab.simulation import scenario
-from raycons.lab.simulation.caspaxos.scenario import draw_register_scenario
-from raycons.lab.simulation.coordination.scenario import SHARE_OF_SEEDS as SHARING_SEEDS
+from raycons.lab.simulation.lock_scenario import SHARE_OF_SEEDS as SHARING_SEEDS
 from raycons.lab.simulation.processes import read_levels
+from raycons.selftest.simulation.caspaxos.scenario import draw_register_scenario
 from tests.deploy import commands
 from tools.figures import readme
 from tools.figures.benches import ROOT, etcd_version

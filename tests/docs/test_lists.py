@@ -17,11 +17,11 @@ import raycons
 from raycons import errors
 from raycons.cli.main import cli
 from raycons.lab.chaos import kinds
-from raycons.lab.chaos.transactions import run as transactions
-from raycons.lab.simulation.mutants import all_mutants, choose
 from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.state_machines.kv import formats
 from raycons.runtime.transport.contract import SUPPORTED_VERSIONS
+from raycons.selftest.chaos import transactions
+from raycons.selftest.mutants import all_mutants, choose
 from raycons.verify.models import BUILT_IN
 
 from .pages import PAGES, ROOT, compare, names, prose, quoted, read, rows, section
@@ -198,7 +198,7 @@ def test_the_faults_of_chaos_are_listed() -> None:
 
 def test_the_proofs_of_chaos_are_listed() -> None:
     listed = [row[0] for row in rows(read(VERIFICATION), "proof")]
-    files = sorted((ROOT / "raycons" / "lab" / "chaos").rglob("*.py"))
+    files = sorted(ROOT.glob("raycons/*/chaos/**/*.py"))
     compare(f"the tables of proofs in {VERIFICATION}", listed, claims(files))
 
 

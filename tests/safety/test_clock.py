@@ -87,7 +87,7 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
         "features/jobs/maps/running_units.py",
         "lab/bench/work/map_jobs.py",
         "lab/nodes/inspection.py",  # only names them, to find them in a user's code
-        "lab/simulation/objects/ledger.py",
+        "selftest/simulation/objects/ledger.py",
         "cli/archive_status.py",
         "cli/transactions.py",
         "runtime/cluster/store_holders.py",

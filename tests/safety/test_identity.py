@@ -13,7 +13,6 @@ from raycons.consensus.contract import Entry, EntryId, EntryKind
 from raycons.consensus.raft.messages import Append
 from raycons.errors import StoreCorrupt, StoreError
 from raycons.features.kv.handle import AsyncKv
-from raycons.lab.simulation.mutants.patch import Patch
 from raycons.runtime.member.process.lifecycle import MemberProcess
 from raycons.runtime.member.process.local_store import LocalStore
 from raycons.runtime.member.protocol import GROUP
@@ -25,6 +24,7 @@ from raycons.runtime.store.memory import MemoryStore
 from raycons.runtime.store.rocks import RocksStore
 from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, Greeting
 from raycons.runtime.transport.handshake import MAX_GREETING_BYTES, encode_greeting
+from raycons.selftest.mutants.patch import Patch
 from tests.waiting import wait_until
 
 from .local_cluster import CLUSTER, LocalCluster, local_cluster, member_spec, run_async

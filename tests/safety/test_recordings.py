@@ -167,10 +167,10 @@ UNRECORDED = {
     "safety/test_memory.py": "its history would be as large as its stores",
     "cli/test_verify.py": "the same",
     "safety/test_million_keys.py": "its history would be as large as its stores",
-    "lab/chaos/test_run.py::test_each_proof_fails_where_its_claim_is_not_true": (
+    "selftest/chaos/test_run.py::test_each_proof_fails_where_its_claim_is_not_true": (
         "behind the recorder"
     ),
-    "lab/chaos/test_registers.py::"
+    "selftest/chaos/test_registers.py::"
     "test_all_proofs_hold_of_registers_and_each_fails_where_its_claim_is_not_true": (
         "behind the recorder"
     ),

@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 
 from raycons.charts.events import Kind
-from raycons.lab.simulation.campaign import DEFAULT_SECONDS
 from raycons.lab.simulation.environment.network import IMPOSTOR_ID_OFFSET
-from raycons.lab.simulation.mutants import find
-from raycons.lab.simulation.mutants.detection import run_campaign, run_unmutated, scenario_of
-from raycons.lab.traces.replay import SHOWN_S, trace_end_of_seed
+from raycons.selftest.mutants import find
+from raycons.selftest.mutants.detection import run_campaign, run_unmutated, scenario_of
+from raycons.selftest.simulation.campaign import DEFAULT_SECONDS
+from raycons.selftest.simulation.replay import SHOWN_S, trace_end_of_seed
 
 
 @pytest.mark.parametrize(

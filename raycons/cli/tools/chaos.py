@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from raycons.lab.bench.harness.arena import Shape
     from raycons.lab.chaos.hosts import LocalHosts
     from raycons.lab.chaos.nodes import LocalNodes
-    from raycons.lab.chaos.report import ChaosReport
-    from raycons.lab.chaos.run import ChaosPlan
+    from raycons.selftest.chaos.report import ChaosReport
+    from raycons.selftest.chaos.run import ChaosPlan
 
 
 @click.command()
@@ -176,7 +176,7 @@ def chaos(
     import uvloop
 
     from raycons.lab.chaos.kinds import check_names
-    from raycons.lab.chaos.rpc_failures import rpc_failure_environment
+    from raycons.selftest.chaos.rpc_failures import rpc_failure_environment
 
     plan = _plan(minutes, kinds, seed, failing, etcd=etcd)
     check_names(plan.kinds)
@@ -184,7 +184,7 @@ def chaos(
     with _ray(chosen_ray, nodes, hosts) as ground, _progress(plan) as progress:
         report = uvloop.run(_run(name, shape, plan, ground, progress))
     if picture is not None:
-        from raycons.lab.chaos.picture import svg
+        from raycons.selftest.chaos.picture import svg
 
         save_picture(svg(report), picture)
     emit(report, form, lambda: _table(report))
@@ -194,7 +194,7 @@ def chaos(
 def _plan(
     minutes: float, kinds: str | None, seed: int, failing: int, *, etcd: bool = False
 ) -> ChaosPlan:
-    from raycons.lab.chaos.run import ChaosPlan
+    from raycons.selftest.chaos.run import ChaosPlan
 
     return ChaosPlan(minutes * 60, tuple(kinds.split(",")) if kinds else (), seed, failing, etcd)
 
@@ -261,7 +261,7 @@ async def _run(
     from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
     from raycons.lab.chaos.gateways import open_gateways
     from raycons.lab.chaos.nodes import spread_cluster
-    from raycons.lab.chaos.run import run_chaos
+    from raycons.selftest.chaos.run import run_chaos
 
     def arena() -> contextlib.AbstractAsyncContextManager[AsyncCluster]:
         if ground != _FaultTargets():

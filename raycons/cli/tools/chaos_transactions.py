@@ -17,8 +17,8 @@ from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument
 
 if TYPE_CHECKING:
-    from raycons.lab.chaos.run import ChaosPlan, Progress
-    from raycons.lab.chaos.transactions.run import TransactionsReport
+    from raycons.selftest.chaos.run import ChaosPlan, Progress
+    from raycons.selftest.chaos.transactions import TransactionsReport
 
 
 def check_options(storage: str, protocol: str, others: Mapping[str, object]) -> None:
@@ -41,7 +41,7 @@ def run(plan: ChaosPlan, settings: Mapping[str, Any], progress: Progress) -> Tra
     check_psycopg()
     from raycons.lab.bench.databases.postgres import PostgresServer
     from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
-    from raycons.lab.chaos.transactions.run import check_kinds, run_chaos
+    from raycons.selftest.chaos.transactions import check_kinds, run_chaos
 
     check_kinds(plan.kinds)
     configure_ray()

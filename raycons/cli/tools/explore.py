@@ -22,17 +22,17 @@ from raycons.cli.output import (
     text,
 )
 from raycons.errors import BadArgument
-from raycons.lab.simulation.atomic_commit.costs import Costs
-from raycons.lab.simulation.atomic_commit.protocols import (
+from raycons.selftest.atomic_commit.costs import Costs
+from raycons.selftest.atomic_commit.protocols import (
     PROTOCOLS,
     ProtocolAnalysis,
     analyze_protocol,
 )
-from raycons.lab.simulation.atomic_commit.verdict import Verdict
-from raycons.lab.simulation.model_checking.explorer import explore
-from raycons.lab.simulation.model_checking.synod import SynodStateSpace
-from raycons.lab.simulation.model_checking.synod_chart import chart_of
-from raycons.lab.simulation.mutants.synod import all_synod_mutants, find_synod_mutant
+from raycons.selftest.atomic_commit.verdict import Verdict
+from raycons.selftest.model_checking.explorer import explore
+from raycons.selftest.model_checking.synod import SynodStateSpace
+from raycons.selftest.model_checking.synod_chart import chart_of
+from raycons.selftest.mutants.synod import all_synod_mutants, find_synod_mutant
 
 MAX_STATES = 5_000_000
 

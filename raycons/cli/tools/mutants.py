@@ -11,15 +11,15 @@ from rich.progress import Progress
 from rich.table import Table
 
 from raycons.cli.output import Format, Text, emit, format_option, stderr, stdout
-from raycons.lab.simulation.campaign import DEFAULT_SECONDS
-from raycons.lab.simulation.mutants import Mutant, choose, page
-from raycons.lab.simulation.mutants.detection import (
+from raycons.selftest.mutants import Mutant, choose, page
+from raycons.selftest.mutants.detection import (
     MutantResult,
     MutationReport,
     run_campaigns,
     run_unmutated,
 )
-from raycons.lab.simulation.mutants.registry import GROUPS
+from raycons.selftest.mutants.registry import GROUPS
+from raycons.selftest.simulation.campaign import DEFAULT_SECONDS
 
 EVENT_LOG_LINES = 40
 

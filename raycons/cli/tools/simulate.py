@@ -9,18 +9,18 @@ from rich.table import Table
 
 from raycons.cli.output import check_directory, note, stderr, stdout
 from raycons.errors import BadArgument
-from raycons.lab.simulation.campaign import (
+from raycons.lab.simulation.scenario import Scenario
+from raycons.selftest.simulation.campaign import (
     DEFAULT_SECONDS,
     PROTOCOLS,
     CampaignResult,
     SeedFailure,
     simulate,
 )
-from raycons.lab.simulation.determinism import check_determinism
-from raycons.lab.simulation.phases import SeedResult
-from raycons.lab.simulation.protocols import GROUP_PROTOCOLS
-from raycons.lab.simulation.scenario import Scenario
-from raycons.lab.simulation.shrink import MinimalFailure, shrink
+from raycons.selftest.simulation.determinism import check_determinism
+from raycons.selftest.simulation.phases import SeedResult
+from raycons.selftest.simulation.protocols import GROUP_PROTOCOLS
+from raycons.selftest.simulation.shrink import MinimalFailure, shrink
 
 EVENT_LOG_LINES = 40
 
@@ -143,7 +143,7 @@ def check_picture(picture: Path, seed: int | None, protocol: str) -> None:
 
 def draw(picture: Path, campaign: CampaignResult, scenario: Scenario | None) -> None:
     """Run the campaign's one seed again, in its own scenario or another, and draw its end."""
-    from raycons.lab.traces.replay import trace_end_of_seed
+    from raycons.selftest.simulation.replay import trace_end_of_seed
 
     seed, seconds = campaign.first_seed, campaign.virtual_seconds
     trace_end_of_seed(campaign.protocol, seed, seconds, scenario).save(picture)

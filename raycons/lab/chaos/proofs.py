@@ -1,6 +1,8 @@
-"""Claims about a run, and the check that all replicas have the same state."""
+"""Claims about a run, and the checks that several kinds of runs share."""
 
 import asyncio
+from collections import Counter
+from collections.abc import Collection, Iterable
 
 import msgspec
 
@@ -42,3 +44,29 @@ async def check_replicas_equal(cluster: AsyncCluster) -> Proof:
             return Proof(claim, len(states) == 1, f"{detail}, at index {indexes.pop():,}")
         await asyncio.sleep(PAUSE_S)
     return Proof(claim, False, f"never at the same index in {MAX_ATTEMPTS} attempts: {digests}")
+
+
+def finished_once(
+    receipts: Iterable[int], acknowledged: Collection[int], unknown: Collection[int]
+) -> Proof:
+    """Whether the acknowledged items have one receipt each, and only `unknown` ones besides.
+
+    >>> [finished_once(receipts, {1}, {2}).detail for receipts in ([1], [1, 2])]
+    ['1 items', '2 items']
+    >>> for receipts in ([2], [1, 2, 2], [1, 3]):
+    ...     print(finished_once(receipts, {1}, {2}).detail)
+    1 were lost, item 1 first
+    1 were finished twice, item 2 first
+    1 were finished although their put was refused, item 3 first
+    """
+    claim = "each item of a queue was finished once"
+    counts = Counter(receipts)
+    findings = {
+        "lost": {*acknowledged} - counts.keys(),
+        "finished twice": {number for number, count in counts.items() if count > 1},
+        "finished although their put was refused": counts.keys() - {*acknowledged, *unknown},
+    }
+    for what, numbers in findings.items():
+        if numbers:
+            return Proof(claim, False, f"{len(numbers):,} were {what}, item {min(numbers)} first")
+    return Proof(claim, True, f"{len(counts):,} items")

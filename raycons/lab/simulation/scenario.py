@@ -11,12 +11,12 @@ import msgspec
 from msgspec.structs import replace
 
 from raycons.config import MemberSettings, RaftSettings, RegisterSettings, Roles
+from raycons.lab.simulation.buggify import MULTIPAXOS_BENDS, MULTIPAXOS_POINTS, draw_rates
 from raycons.lab.simulation.byte_limits import draw_byte_limits
-from raycons.lab.simulation.checks.quorums import KINDS, Kind
-from raycons.lab.simulation.coordination.scenario import LockScenario, draw_lock_scenario
 from raycons.lab.simulation.environment.network import NetworkConditions
-from raycons.lab.simulation.nemesis.buggify import MULTIPAXOS_BENDS, MULTIPAXOS_POINTS, draw_rates
+from raycons.lab.simulation.lock_scenario import LockScenario, draw_lock_scenario
 from raycons.lab.simulation.processes.read_levels import ReadLevelShares, draw_levels
+from raycons.lab.simulation.quorums import KINDS, Kind
 from raycons.lab.simulation.world import World
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.cluster.settings import LEASE_S, WINDOW

@@ -1,5 +1,4 @@
 """Traces of simulated clusters.
 
 simulated   `raycons.trace.simulate`: runs a script of faults
-replay      the last seconds of a seed
 """

@@ -24,10 +24,10 @@ from raycons.features.transactions.other_clusters import OtherCluster
 from raycons.features.transactions.records import TransactionRecords
 from raycons.features.transactions.registration import CoordinatorRegistration
 from raycons.features.transactions.resolver import RecoveryRounds
-from raycons.lab.simulation.mutants.patch import Patch
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.member.protocol import AwaitArchived, GetStatus, ReadLog, StatusReply
 from raycons.runtime.state_machines.contract import VERSION
+from raycons.selftest.mutants.patch import Patch
 from tests.runtime.client.cluster import ADDRESSES, Cluster
 
 # --- NFS remembers what is absent -----------------------------------------------------------------

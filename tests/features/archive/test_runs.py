@@ -10,17 +10,17 @@ from raycons.errors import ArchiveError, Unavailable
 from raycons.features.archive.core.claims import SILENCE_S
 from raycons.features.archive.core.format import Heartbeat, claim_name, heartbeat_name
 from raycons.features.archive.core.takeover import mark_moved
-from raycons.lab.simulation.archive.auditor import Auditor
-from raycons.lab.simulation.archive.bucket import Objects, SimulatedBucket
-from raycons.lab.simulation.archive.disks import SimulatedDisks
-from raycons.lab.simulation.archive.sites import SLOW_HOSTS_S, Site
-from raycons.lab.simulation.campaign import simulate
 from raycons.lab.simulation.world import World
 from raycons.runtime.member.protocol import BackupChunk
 from raycons.runtime.member.serving.archiving import Link
 from raycons.runtime.member.storage.layout import EMPTY
 from raycons.runtime.state_machines.kv.coordination import RenewLeases
 from raycons.runtime.state_machines.sessions.commands import Execute, KeepAlive
+from raycons.selftest.simulation.archive.auditor import Auditor
+from raycons.selftest.simulation.archive.bucket import Objects, SimulatedBucket
+from raycons.selftest.simulation.archive.disks import SimulatedDisks
+from raycons.selftest.simulation.archive.sites import SLOW_HOSTS_S, Site
+from raycons.selftest.simulation.campaign import simulate
 
 
 class Sites:

@@ -7,7 +7,6 @@ import msgspec
 import pytest
 
 from raycons.features.rate_limits.permit_pool import PermitPool, PermitReceipt, PermitWaiter
-from raycons.lab.simulation.mutants.patch import Patch
 from raycons.runtime.state_machines.contract import Command
 from raycons.runtime.state_machines.kv.commands import Failed
 from raycons.runtime.state_machines.kv.formats import AnyResult
@@ -23,6 +22,7 @@ from raycons.runtime.state_machines.kv.rate_limits.sliding_window import (
     RateLimit,
     SlidingWindow,
 )
+from raycons.selftest.mutants.patch import Patch
 
 from .model import Process, World, run_with_faults
 from .test_machine import SECOND_US, TEN, Group, draw

@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from raycons.features.rate_limits.permit_pool import PermitPool
-from raycons.lab.simulation.mutants.patch import Patch
 from raycons.runtime.state_machines.kv.rate_limits.sliding_window import RateLimit, SlidingWindow
 from raycons.runtime.state_machines.kv.rate_limits.table import RateLimitTable
+from raycons.selftest.mutants.patch import Patch
 
 from .model import Process, run_with_faults
 

@@ -23,7 +23,7 @@ from raycons.runtime.cluster.settings import ClusterSettings
 from raycons.runtime.system.processes import has_ended
 from raycons.runtime.transport.ports import listen_on_first_free, wildcard_host
 from tests.cli.sandbox import Sandbox
-from tests.lab.chaos.test_rounds import status
+from tests.selftest.chaos.test_rounds import status
 
 KINDS = ("host-cut", "host-deaf", "host-mute")
 MINUTES = 0.4

@@ -26,7 +26,7 @@ from raycons.lab.chaos.losses.journal import (
 )
 from raycons.lab.chaos.losses.run import LossPlan, run_losses
 from tests.cli.sandbox import Sandbox
-from tests.lab.simulation.seeds import first_seed
+from tests.selftest.seeds import first_seed
 
 ANSWERS = [
     Note(Kind.RESULT, 0, "a"),

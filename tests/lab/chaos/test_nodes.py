@@ -18,7 +18,7 @@ from raycons.lab.chaos.nodes import NodeReplacement, Reboot
 from raycons.lab.chaos.schedule import PlannedFault
 from raycons.runtime.cluster.settings import ClusterSettings
 from tests.cli.sandbox import Sandbox
-from tests.lab.chaos.test_rounds import status
+from tests.selftest.chaos.test_rounds import status
 
 MINUTES = 2.2
 SEED = 3

@@ -15,11 +15,11 @@ from raycons.lab import Experiment, Node
 from raycons.lab.experiments.calls import MethodCall
 from raycons.lab.experiments.objects.order import Finding, log_order
 from raycons.lab.experiments.objects.reports import AppliedCall, ObjectReports
-from raycons.lab.simulation.mutants import find
-from raycons.lab.simulation.mutants.patch import Patch
 from raycons.runtime.objects.running.instance import Instance
 from raycons.runtime.objects.running.waiters import Waiters
 from raycons.runtime.state_machines.kv.objects import Call
+from raycons.selftest.mutants import find
+from raycons.selftest.mutants.patch import Patch
 from tests.runtime.objects.scheduler import Scheduler
 
 from . import classes

@@ -7,10 +7,10 @@ import pytest
 from raycons.errors import StoreCorrupt, StoreError, StoreFull
 from raycons.lab.simulation.environment.disk import Disk
 from raycons.lab.simulation.environment.torn_writes import WrittenBatch, read_back
-from raycons.lab.simulation.mutants import find
 from raycons.lab.simulation.world import Violation, World
 from raycons.runtime.store import wal
 from raycons.runtime.store.contract import Batch, Space
+from raycons.selftest.mutants import find
 
 SYNC_S = 0.001
 

@@ -12,8 +12,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
-from raycons.lab.chaos.proofs import Proof
-from raycons.lab.chaos.workloads.queues import finished_once
+from raycons.lab.chaos.proofs import Proof, finished_once
 from raycons.util import thread_locks
 
 

@@ -22,7 +22,7 @@ from raycons.lab.chaos.transactions.children import SHORT_ROOT, ChildProcess, pr
 
 if TYPE_CHECKING:
     from raycons.lab.chaos.losses.files import OutputReader
-    from raycons.lab.chaos.transactions.run import BankWorkload, Database
+    from raycons.lab.chaos.transactions.bank import BankWorkload, Database
 
 UNITS_PER_LOSS = 1_000  # more than are done between two losses
 RECOVER_S = 120.0  # from the start of the cluster until every part of the job makes progress
@@ -159,7 +159,7 @@ class _Site:
         self._start_s = 0.0  # of the last start
         self._bank: BankWorkload | None = None
         if databases:
-            from raycons.lab.chaos.transactions.run import BankWorkload  # it needs psycopg
+            from raycons.lab.chaos.transactions.bank import BankWorkload  # it needs psycopg
 
             self._bank = BankWorkload(databases, self._job, plan.seed, logs, environment)
 

@@ -17,10 +17,10 @@ from typing import Any, Protocol
 from raycons import errors
 from raycons.consensus.quorum import ReplicaId
 from raycons.features.kv.pages import LimitedRangePager
-from raycons.lab.simulation.checks.key_expiry import KeyExpiryChecker
 from raycons.lab.simulation.environment.clock import Clock
 from raycons.lab.simulation.environment.discovery import ListedProcess, discover_members
 from raycons.lab.simulation.environment.network import EndpointId, Network
+from raycons.lab.simulation.processes.key_expiry import KeyExpiryChecker
 from raycons.lab.simulation.processes.read_levels import SessionExpectations, draw_level
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import World

@@ -25,7 +25,7 @@ from raycons.features.jobs.input_files.tables.shards import (
 )
 from raycons.features.jobs.map_batches.core.cutting import Cutter, shares_of
 from raycons.features.jobs.map_batches.core.inventory import Inventory
-from raycons.lab.simulation.mutants.patch import Patch
+from raycons.selftest.mutants.patch import Patch
 from tests.features.jobs.map_batches.jobs import Job, calls, copy
 from tests.features.jobs.map_batches.model_reuse import ContentModel
 

@@ -18,7 +18,7 @@ from raycons.features.jobs.map_batches.core.format import SUCCESS, Round
 from raycons.features.jobs.map_batches.core.inventory import Inventory
 from raycons.features.jobs.map_batches.core.output import Output, new_part_name
 from raycons.features.jobs.maps.core.blame import DeathCause
-from raycons.lab.simulation.mutants.patch import Patch
+from raycons.selftest.mutants.patch import Patch
 from tests.features.jobs.map_batches.model import Model, Process
 from tests.features.jobs.map_batches.model_stories import EDITED, A, B, run_story
 from tests.features.jobs.map_batches.model_world import Function

@@ -16,7 +16,7 @@ from raycons.features.jobs.maps.core.bitmaps import to_bytes
 from raycons.features.jobs.maps.core.blame import DeathCause, WorkerDeath
 from raycons.features.jobs.maps.core.runs import RunStatus
 from raycons.features.jobs.maps.core.stealing import StealingPlanner
-from raycons.lab.simulation.mutants.patch import Patch
+from raycons.selftest.mutants.patch import Patch
 from tests.features.jobs.map_batches.model_runs import OPTIONS, OverlapModel
 from tests.features.jobs.map_batches.model_world import Function, Row
 

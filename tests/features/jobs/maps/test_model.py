@@ -12,7 +12,7 @@ from raycons.features.jobs.maps.core.blame import MAX_LOSSES, MIN_DEATHS, Attemp
 from raycons.features.jobs.maps.core.execution import RunExecution
 from raycons.features.jobs.maps.core.live_runs import LiveRuns
 from raycons.features.jobs.maps.core.planner import MAX_RUN_S, RunPlanner
-from raycons.lab.simulation.mutants.patch import Patch
+from raycons.selftest.mutants.patch import Patch
 from tests.features.jobs.maps.model import EPOCHS, UNIT_S, Batch, World
 from tests.features.jobs.maps.processes import check_seed
 

@@ -1,0 +1,224 @@
+"""A whole run: rounds of faults under load, and then the proofs."""
+
+import asyncio
+import contextlib
+import time
+import uuid
+from collections.abc import AsyncIterator, Callable, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from raycons.aio import AsyncCluster
+from raycons.config import WITH_A_LOG
+from raycons.errors import RayconsError
+from raycons.lab.chaos.faults import wait_until_healthy
+from raycons.lab.chaos.hosts import Hosts
+from raycons.lab.chaos.kinds import EXCLUSIVE_KINDS, select_kinds
+from raycons.lab.chaos.ledger import Ledger
+from raycons.lab.chaos.nodes import Nodes
+from raycons.lab.chaos.proofs import Proof
+from raycons.lab.chaos.recorded_clients import HistoryResult, RecordedClients
+from raycons.lab.chaos.schedule import rounds
+from raycons.lab.chaos.target import ClusterUnderTest
+from raycons.runtime.cluster.status import ClusterStatus
+from raycons.selftest.chaos.coordination import LockWorkload
+from raycons.selftest.chaos.load import WRITERS, Workload
+from raycons.selftest.chaos.registers import RegisterLedger
+from raycons.selftest.chaos.report import ChaosReport, FaultRound, availability, by_kind, recovered
+from raycons.selftest.chaos.rounds import Nemesis
+from raycons.selftest.chaos.workloads.contract import FeatureWorkload
+from raycons.selftest.chaos.workloads.limiters import LimiterWorkload
+from raycons.selftest.chaos.workloads.maps import MapWorkload
+from raycons.selftest.chaos.workloads.queues import QueueWorkload
+
+RECORDED_INTERVAL_S = 0.02
+CHECK_TIMEOUT_S = 120.0  # the timeout for checking the history
+WARM_UP_S = 1.0  # the duration of the load before the first fault
+
+Progress = Callable[[float, str], None]  # called with the elapsed seconds and the next step
+
+
+class ChaosPlan(msgspec.Struct, frozen=True):
+    """The parameters of a run."""
+
+    seconds: float  # of faults; the last round is completed
+    kinds: tuple[str, ...] = ()  # empty: all possible ones
+    seed: int = 0
+    ray_failures_percent: int = 0  # the setting of this Ray, for the report
+    etcd: bool = False  # the writers and the recorded clients use the cluster's gateways
+
+
+async def run_chaos(
+    cluster: AsyncCluster,
+    plan: ChaosPlan,
+    *,
+    scratch: Path,
+    keep_in: Path,
+    progress: Progress,
+    nodes: Nodes | None = None,
+    hosts: Hosts | None = None,
+) -> ChaosReport:
+    """Inject faults into a cluster under load, and check its guarantees.
+
+    Args:
+        cluster: all its members must run. They also run afterwards, unless a proof fails.
+        plan: the parameters.
+        scratch: a directory for the history.
+        keep_in: a directory to keep the history in if its proof fails.
+        progress: called before each round and each proof.
+        nodes: the cluster's nodes, if they may be killed.
+        hosts: the cluster's hosts, if they may be disconnected.
+
+    Raises:
+        BadArgument: an unknown kind of fault, or one that is impossible for this cluster.
+        ClusterError: not all members ran at the start.
+    """
+    kinds = select_kinds(
+        plan.kinds,
+        cluster.cluster_spec.settings,
+        on_own_nodes=nodes is not None,
+        on_own_hosts=hosts is not None,
+        through_gateways=plan.etcd,
+    )
+    prefix = f"chaos/{uuid.uuid4().hex[:8]}/"
+    target = ClusterUnderTest(cluster, nodes, hosts)
+    logged = cluster.cluster_spec.settings.protocol in WITH_A_LOG
+    before = await wait_until_healthy(target.status, cluster.cluster_spec.settings.size)
+    async with _heal_on_exit(target), _ledger(target, plan, prefix) as ledger:
+        with RecordedClients(
+            scratch / "history.jsonl",
+            keep_in=keep_in,
+            prefix=prefix,
+            pace_s=RECORDED_INTERVAL_S,
+            seed=plan.seed,
+        ) as recorded_clients:
+            coordination = None
+            if logged:
+                coordination = LockWorkload(lambda: target.cluster, prefix, plan.seed)
+            workloads = _workloads(target, prefix) if logged else []
+            load = Workload(target, ledger, recorded_clients, coordination, workloads)
+            course = await _run_rounds_under_load(target, load, plan, kinds, progress)
+            proofs = [recovered(course.incidents)]
+            try:
+                proofs += [await workload.proof() for workload in workloads]
+                proofs += await _run_checks(target, ledger, plan, progress)
+                await recorded_clients.final_reads(target.kv())
+            except RayconsError as error:
+                proofs.append(Proof("the cluster's data can be read", False, str(error)))
+            progress(plan.seconds, "checking the history of the recorded clients")
+            evidence = await recorded_clients.check_history(CHECK_TIMEOUT_S)
+            if coordination is not None:
+                proofs += await asyncio.to_thread(coordination.proofs)
+        report = _report(plan, before, ledger, [*proofs, evidence.proof], evidence, load, course)
+        if report.verdict:
+            for workload in workloads:
+                await workload.clear()
+            await ledger.clear(target.cluster, recorded_clients.keys)
+        return report
+
+
+@contextlib.asynccontextmanager
+async def _heal_on_exit(target: ClusterUnderTest) -> AsyncIterator[None]:
+    try:
+        yield
+    finally:
+        await target.heal_members()
+        await target.close()
+
+
+def _ledger(
+    target: ClusterUnderTest, plan: ChaosPlan, prefix: str
+) -> contextlib.AbstractAsyncContextManager[Ledger]:
+    if plan.etcd:
+        from raycons.selftest.chaos.etcd_ledger import gateway_ledger  # it imports protobuf
+
+        return gateway_ledger(target, WRITERS, prefix)
+    logged = target.cluster_spec.settings.protocol in WITH_A_LOG
+    return contextlib.nullcontext((Ledger if logged else RegisterLedger)(WRITERS, prefix))
+
+
+def _workloads(target: ClusterUnderTest, prefix: str) -> list[FeatureWorkload]:
+    kinds = QueueWorkload, LimiterWorkload, MapWorkload
+    return [kind(lambda: target.cluster, prefix) for kind in kinds]
+
+
+class _RunRecord(NamedTuple):
+    begin: float
+    end: float
+    incidents: list[FaultRound]
+
+
+async def _run_rounds_under_load(
+    target: ClusterUnderTest,
+    load: Workload,
+    plan: ChaosPlan,
+    kinds: Sequence[str],
+    progress: Progress,
+) -> _RunRecord:
+    """Carry out rounds until the end, or until the cluster does not recover."""
+    incidents: list[FaultRound] = []
+    async with load.running():
+        begin = time.monotonic()
+        size = target.cluster_spec.settings.size
+        carrier = Nemesis(target, load.timeline, begin=begin, size=size)
+        await asyncio.sleep(WARM_UP_S)
+        for planned in rounds(plan.seed, kinds, EXCLUSIVE_KINDS):
+            past = time.monotonic() - begin
+            if past >= plan.seconds:
+                break
+            progress(past, " and ".join(one.kind for one in planned.faults))
+            incidents.append(await carrier.run_round(planned))
+            if incidents[-1].whole_s is None:
+                break
+        end = time.monotonic()
+    return _RunRecord(begin, end, incidents)
+
+
+async def _run_checks(
+    target: ClusterUnderTest, ledger: Ledger, plan: ChaosPlan, progress: Progress
+) -> list[Proof]:
+    progress(plan.seconds, "accounting for every write")
+    proofs = await ledger.proofs(target.cluster)
+    progress(plan.seconds, "comparing the replicas")
+    proofs.append(await ledger.compare(target.cluster))
+    return proofs
+
+
+def _report(
+    plan: ChaosPlan,
+    status: ClusterStatus,
+    ledger: Ledger,
+    proofs: list[Proof],
+    evidence: HistoryResult,
+    load: Workload,
+    course: _RunRecord,
+) -> ChaosReport:
+    acknowledged, unknown, refused = ledger.count()
+    per_second = load.timeline.per_second(course.begin, course.end)
+    silence = load.timeline.silence_s(course.begin, course.end)
+    return ChaosReport(
+        verdict=all(proof.holds for proof in proofs),
+        proofs=proofs,
+        seed=plan.seed,
+        rounds=len(course.incidents),
+        faults=by_kind(course.incidents),
+        available=availability(per_second),
+        longest_silence_ms=round(silence * 1e3, 1),
+        acknowledged=acknowledged,
+        unknown=unknown,
+        refused=refused,
+        recorded=evidence.operations,
+        history=evidence.history,
+        replicas=len(status.members),
+        storage=status.storage,
+        protocol=status.protocol,
+        transport=status.transport,
+        reads=status.reads,
+        etcd=plan.etcd,
+        ray_failures_percent=plan.ray_failures_percent,
+        seconds=round(course.end - course.begin, 1),
+        incidents=course.incidents,
+        acknowledged_per_second=per_second,
+    )

@@ -1,0 +1,232 @@
+"""One seed of a group that replicates a user's class, with all faults and invariants of its log."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import cached_property, partial
+from itertools import product
+from mmap import mmap
+from typing import cast
+from unittest import mock
+from zlib import crc32
+
+from msgspec.structs import replace
+
+from raycons.consensus.quorum import ReplicaId
+from raycons.lab.simulation.processes.clients import WorkloadClient
+from raycons.lab.simulation.scenario import Scenario, draw_seed
+from raycons.lab.simulation.world import World
+from raycons.runtime.member.process.object_upkeep import ObjectUpkeep, decisions
+from raycons.runtime.member.storage.state import WriteBehindState
+from raycons.runtime.objects.machine import ObjectMachine
+from raycons.runtime.objects.process import deaths
+from raycons.runtime.objects.process.host import Host
+from raycons.runtime.objects.running.lifecycle import READY
+from raycons.runtime.state_machines import journal
+from raycons.runtime.state_machines.contract import (
+    Command,
+    Machine,
+    Notify,
+    State,
+    Table,
+)
+from raycons.runtime.state_machines.journal import END_KEY, FIRST_KEY, JournalingMachine
+from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
+from raycons.runtime.state_machines.kv.objects import Skip
+from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.store.memory import MemoryStore
+from raycons.selftest.simulation.members import VirtualMember
+from raycons.selftest.simulation.objects import hazards
+from raycons.selftest.simulation.objects.clients import ObjectClient
+from raycons.selftest.simulation.objects.hosts import SimulatedHost
+from raycons.selftest.simulation.objects.model import ObjectModel
+from raycons.selftest.simulation.objects.operator import Copy, Operator
+from raycons.selftest.simulation.phases import SeedResult
+from raycons.selftest.simulation.run import LogRun
+
+DEADLY_CALLS = 0, 0, 0, 1, 2, 2, 3  # in one run
+BACKUP_SHARE = 0.003  # of the entries; after these, a backup is restored and checked
+PIECE_BYTES = 200  # so that a snapshot has several pieces, and the next one may have fewer
+EXPECTED_EVENTS = (
+    "backups restored",
+    "callers woken",
+    "calls dropped",
+    "calls that raised",
+    "hosts fixed",
+    "members that joined after a skip",
+    "objects restored",
+    "queries that wrote",
+    "result BUSY",
+    "result DEFERRED",
+    "result OutcomeUnknown",
+    "result REFUSED",
+    "snapshot-installed",
+    "snapshots of objects",
+    "timers that ran",
+    "timers that were gone",
+    "upgrades done",
+    "upgrades tried",
+)
+
+
+def draw_object_scenario(seed: int) -> Scenario:
+    """The scenario of Raft or MultiPaxos, without the clients that have locks."""
+    random = World(seed).random("objects")
+    drawn = draw_seed(seed, random.choice(["raft", "multipaxos"]))
+    return replace(
+        drawn,
+        sharing=None,
+        has_object=True,
+        think_s=random.choice([0.05, 0.1, 0.2]),
+        # A snapshot has the code, so it would take longer than the run in the smallest chunks.
+        member=replace(
+            drawn.member, snapshot_chunk_bytes=max(drawn.member.snapshot_chunk_bytes, 2000)
+        ),
+    )
+
+
+class ObjectRun(LogRun):
+    """Members store equal objects as different bytes, so the model compares the objects."""
+
+    @cached_property
+    def model(self) -> ObjectModel:
+        """The plain instance."""
+        return ObjectModel(self.events)
+
+    @cached_property
+    def _deadly_at(self) -> list[float]:
+        """They come together, as the retries of a program do."""
+        random = self.world.random("deadly calls")
+        first = random.uniform(0.5, 3.0)
+        count = random.choice(DEADLY_CALLS)
+        return sorted((first + random.choice([0.0, 0.2]) for _ in range(count)), reverse=True)
+
+    def execute(self, seconds: float) -> SeedResult:
+        """See PhasedRun."""
+        self._copies: dict[int, Copy] = {}
+        self._files: dict[int, mmap] = {}  # `running-call`, which outlasts a process
+        self._skipper = Operator(self.world, self._copies, self._configurations, self.events)
+        with _own_globals():
+            return super().execute(seconds)
+
+    def _recover_quorum(self) -> None:
+        """Dropping a call needs all replicas, so a mere quorum needs hosts that can run it."""
+        self._deadly_at.clear()
+        if hazards.deadly:
+            self._skipper.fix_hosts()
+        super()._recover_quorum()
+
+    def _recover(self) -> None:
+        """As in LogRun. Without further calls, all timers must run, and credits must be spent."""
+        clients = cast(list[ObjectClient], self.callers)
+        self.nemesis.stop_faults()
+        for client, id in product(clients, self.members):
+            self.network.reset(client.id, id)  # a lost question would last for half a minute
+        super()._recover()
+        self._await("timers", lambda: not self.model.timers.due_us, lambda: "some have not run")
+        self._await_waiters(clients)
+        for client in clients * 2:  # one at a time, so that no other call wakes it
+            client.wait_once_more()
+            self._await_waiters(clients)
+
+    def _await_waiters(self, clients: list[ObjectClient]) -> None:
+        self._await(
+            "waiters",
+            lambda: not any(it.retrying or (it.waiting and self.model.credits) for it in clients),
+            lambda: f"callers wait, although there are {self.model.credits} credits",
+        )
+
+    def _create_client(self, id: int) -> WorkloadClient:
+        process = id, self.world, self.network, self.scenario, self.members
+        return ObjectClient(self.model, self.events, self._deadly_at, *process)
+
+    def _make_unwatched_machine(self, state: State) -> SessionTable:
+        return JournalingMachine(state, self.scenario.key_value).with_sessions()
+
+    def _make_machine(self, id: ReplicaId, state: State) -> Machine:
+        assert isinstance(state, WriteBehindState)
+        who, member = f"replica {id}", self.members[id]
+        assert isinstance(member, VirtualMember)
+        host = SimulatedHost(self.world, member, self._open_record(id))
+        machine = ObjectMachine(
+            state,
+            self.scenario.key_value,
+            host=host,
+            interval_s=self.world.random("checkpoints").choice([0.2, 1.0, 3.0]),
+            observer=partial(self.model.on_record, who),
+        )
+        random = self.world.random(f"upkeep {id} {member.incarnation}")
+        self._copies[id] = copy = Copy(member, machine, host, ObjectUpkeep(machine, host, random))
+        self.world.after(0.0, self._keep_up, copy)
+        apply, load, store = machine.apply, machine.load, machine.checkpoints.store
+
+        def apply_and_check(command: Command, tell: Notify | None = None) -> bytes:
+            answer = apply(command, tell)
+            if machine.lifecycle.phase is READY:
+                self.model.check_copy(who, machine, command.index)
+                follows_skip = any(
+                    0 <= command.index - at // MAX_PER_STEP < 2 for at in hazards.dropped
+                )
+                if follows_skip or random.random() < BACKUP_SHARE:
+                    self._check_backup(who, state, command.index)
+            return answer
+
+        def count_and_store() -> bool:
+            before, has_stored = machine.snapshots.count, store()
+            self.events["snapshots of objects"] += machine.snapshots.count - before
+            return has_stored
+
+        def count_and_load() -> None:
+            load()
+            self.events["objects restored"] += state.applied[0] > 0
+
+        vars(machine).update(apply=apply_and_check, load=count_and_load)
+        vars(machine.checkpoints).update(store=count_and_store)
+        return machine.with_sessions()
+
+    def _open_record(self, id: ReplicaId) -> deaths.DeathRecord:
+        if id not in self._files:
+            self._files[id] = deaths.map_file(None)
+            self.events["members that joined after a skip"] += bool(hazards.dropped)
+        record = deaths.DeathRecord(self._files[id])
+        if id in self._skipper.forgiven:
+            self._skipper.forgiven.remove(id)
+            record.forgive()
+        return record
+
+    def _keep_up(self, copy: Copy) -> None:
+        def step(now: float) -> None:
+            engine = copy.member.engine
+            assert engine is not None
+            hazards.dropped.update(
+                each.id for each in decisions(engine) if type(each) is Skip and each.id > 0
+            )
+            copy.upkeep.step(engine, now)
+
+        if copy.host.is_alive:
+            if not copy.member.paused:
+                copy.member.run(step)
+            self.world.after(copy.upkeep.pause_s, self._keep_up, copy)
+
+    def _check_backup(self, who: str, state: State, index: int) -> None:
+        """A new cluster that begins with this member's records must have the same object."""
+        restored = WriteBehindState(MemoryStore(), 1, 1, header_key=b"header")
+        restored.put_all(Table.CURRENT, dict(state.scan(Table.CURRENT, FIRST_KEY, END_KEY)))
+        host = Host()
+        host.interrupts = SimulatedHost.interrupts
+        machine = ObjectMachine(restored, self.scenario.key_value, host=host)
+        machine.load()
+        self.model.check_copy(f"a backup of {who}", machine, index)
+        self.events["backups restored"] += 1
+
+    def _fingerprint(self, coverage: dict[str, int]) -> tuple[int, ...]:
+        return (crc32(repr((self.model.summaries, coverage)).encode()),)
+
+
+@contextmanager
+def _own_globals() -> Iterator[None]:
+    with (
+        mock.patch.object(journal, "PIECE_BYTES", PIECE_BYTES),
+        mock.patch.object(deaths.log, "disabled", True),
+        mock.patch.multiple(hazards, deadly=set(), dropped=set()),
+    ):
+        yield

@@ -1,0 +1,174 @@
+"""The phases of one seed, under any protocol: faults, then a healed quorum, then everything healed.
+
+First, faults are injected. Then a quorum is healed, and every client must complete a new write.
+Then everything is healed, and every client must complete another, and every member must catch up
+while the clients keep writing. Each of the two recoveries has a limit in virtual time.
+"""
+
+import gc
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from raycons.consensus.configuration import Configuration
+from raycons.consensus.quorum import ReplicaId
+from raycons.lab.simulation.byte_limits import lowered_limits
+from raycons.lab.simulation.processes.clients import WorkloadClient
+from raycons.lab.simulation.scenario import Scenario
+from raycons.lab.simulation.world import Violation, World
+from raycons.selftest.simulation.nemesis.faults import Nemesis
+from raycons.selftest.simulation.nemesis.healed_quorum import choose_quorum_to_heal
+from raycons.selftest.simulation.nemesis.reconfiguration import Reconfigurer
+
+# Thresholds of Python's garbage collector, which otherwise takes a fifth of the time for nothing.
+GC_THRESHOLDS = (50_000, 20, 50)
+RECOVERY_S = 10.0  # the limit for new progress, and again for members to become equal
+
+
+class ViolationRecord(msgspec.Struct, frozen=True):
+    """A violated invariant, and when that was found."""
+
+    step: int
+    time_s: float  # virtual
+    invariant: str
+    message: str
+
+
+class SeedResult(msgspec.Struct, frozen=True):
+    """The result of one seed. `violation` is None if all invariants held."""
+
+    seed: int
+    events: int
+    trace: int  # equal for equal runs
+    time_s: float  # virtual
+    violation: ViolationRecord | None
+    coverage: dict[str, int]  # how often each event happened, to show idle runs
+    story: list[str]  # the last events, if an invariant was violated
+
+
+class PhasedRun:
+    """Takes a simulated world, which the subclass has built, through the phases of one seed."""
+
+    world: World
+    scenario: Scenario
+    members: Mapping[ReplicaId, Any]
+    callers: Sequence[WorkloadClient]
+    operator: Reconfigurer[Any]
+    nemesis: Nemesis
+    events: Counter[str]
+
+    def execute(self, seconds: float) -> SeedResult:
+        """Run `seconds` with faults, then the recovery."""
+        violation: ViolationRecord | None = None
+        before = gc.get_threshold()
+        gc.set_threshold(*GC_THRESHOLDS)
+        try:
+            with (
+                lowered_limits(self.scenario.byte_limits, self.events),
+                self.world.catch_violations(),
+            ):
+                self._run_with_faults(seconds)
+        except Violation as broken:
+            violation = ViolationRecord(
+                broken.step, round(broken.time, 6), broken.invariant, broken.message
+            )
+        finally:
+            gc.set_threshold(*before)
+        coverage = self._coverage()
+        return SeedResult(
+            seed=self.world.seed,
+            events=self.world.step,
+            trace=hash((self.world.trace, *self._fingerprint(coverage))),
+            time_s=self.world.now,
+            violation=violation,
+            coverage=coverage,
+            story=self.world.event_log() if violation else [],
+        )
+
+    def _run_with_faults(self, seconds: float) -> None:
+        for member in self.members.values():
+            member.start()
+        for caller in self.callers:
+            caller.start()
+        self.operator.start()
+        self.nemesis.begin()
+        self.world.run(seconds)
+        self._recover_quorum()
+        self._recover()
+
+    def _recover_quorum(self) -> None:
+        """Heal a quorum and leave the others as they are: the group must make progress."""
+        self.operator.suspend()
+        # An order in progress may change the quorums, so the faults go on until it has ended.
+        patience_s = 2 * self.operator.order_timeout_s
+        self.world.run(self.world.now + patience_s, lambda: not self.operator.busy)
+        sound = [id for id, member in self.members.items() if member.is_healthy]
+        core = choose_quorum_to_heal(self.world.random("core"), self._configurations(), sound)
+        if core is None or self.operator.busy:
+            self.events["core skipped"] += 1
+            return
+        self.events["core healed"] += 1
+        self.nemesis.heal_only(core)
+        self._await_new_writes()
+
+    def _await_new_writes(self) -> None:
+        """Wait until every client has completed a write that began after this call."""
+        began = self.world.now
+        self._await(
+            "progress",
+            lambda: all(caller.last_write_began > began for caller in self.callers),
+            lambda: (
+                f"no new write of {[c.id for c in self.callers if c.last_write_began <= began]}"
+            ),
+        )
+
+    def _recover(self) -> None:
+        """End all faults: the group must make progress."""
+        self.nemesis.stop_faults()
+        self._await_new_writes()
+        self._await_catch_up()
+        for caller in self.callers:
+            caller.stopping = True
+        self._await(
+            "progress",
+            lambda: not any(caller.busy for caller in self.callers),
+            lambda: f"{[caller.id for caller in self.callers if caller.busy]} still wait",
+        )
+
+    def _await(
+        self,
+        invariant: str,
+        holds: Callable[[], bool],
+        describe: Callable[[], str],
+        patience_s: float = RECOVERY_S,
+    ) -> None:
+        patience_s *= self.scenario.slowdown
+        self.world.run(self.world.now + patience_s, holds)
+        if not holds():
+            late = (
+                f"{patience_s:.1f} s after the faults ended: {describe()}; {self._describe_state()}"
+            )
+            raise self.world.timestamp(Violation(invariant, late))
+
+    # --- what each protocol's subclass provides ---------------------------------------------------
+
+    def _await_catch_up(self) -> None:
+        """Wait until all members have what they missed; without a log, they need nothing."""
+
+    def _configurations(self) -> list[Configuration]:
+        """All configurations that may be in force."""
+        raise NotImplementedError
+
+    def _describe_state(self) -> str:
+        """The state of all members, in words, for the message about missing progress."""
+        raise NotImplementedError
+
+    def _coverage(self) -> dict[str, int]:
+        """How often each event happened."""
+        raise NotImplementedError
+
+    def _fingerprint(self, coverage: dict[str, int]) -> tuple[int, ...]:
+        """Numbers that must be equal for equal runs, in addition to the order of events."""
+        raise NotImplementedError
