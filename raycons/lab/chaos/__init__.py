@@ -3,12 +3,11 @@
 target                     the cluster under test
 kinds, schedule            all faults by name, and their order in a run
 
-faults, network, disk      faults of one member
+faults, impairments        faults of one member: its process; its disk and network
 agents                     signals for members on any node
 restarts                   keeps a killed member down
 membership, outage         changes of members; faults of all members
 nodes, hosts, namespaces   Ray nodes and virtual hosts, and their faults
-gcs                        faults of Ray itself
 gateways, etcd_client      faults of the gateways for etcd's protocol, and a client for them
 
 proofs                     claims about a run

@@ -7,15 +7,13 @@ import msgspec
 
 from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument, ClusterError, Unavailable
-from raycons.lab.chaos.disk import FailingDisk, SlowDisk
 from raycons.lab.chaos.faults import Fault, Kill, Partition, Pause
 from raycons.lab.chaos.gateways import KillGateway
-from raycons.lab.chaos.gcs import GcsOutage
 from raycons.lab.chaos.hosts import HostPartition, Hosts, host_of
+from raycons.lab.chaos.impairments import FailingDisk, PacketLoss, SlowDisk
 from raycons.lab.chaos.membership import LeadershipTransfer, MembershipChurn
 from raycons.lab.chaos.namespaces import BOTH_WAYS, Chain
-from raycons.lab.chaos.network import PacketLoss
-from raycons.lab.chaos.nodes import NodeReplacement, Nodes, Reboot
+from raycons.lab.chaos.nodes import GcsOutage, NodeReplacement, Nodes, Reboot
 from raycons.lab.chaos.outage import FullStop, KillAll
 from raycons.lab.chaos.schedule import PlannedFault
 from raycons.lab.chaos.target import (

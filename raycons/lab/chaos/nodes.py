@@ -1,14 +1,15 @@
-"""Several Ray nodes on this computer, and two faults that kill one of them.
+"""Several Ray nodes on this computer, and faults that kill one of them or the GCS.
 
 Each node has its own data directory, like a separate host. The first has Ray's head and the
 program that injects the faults, so it is never killed. Only its control plane, the GCS, can fail
-(`raycons.lab.chaos.gcs`), because it stores its state on disk.
+(`GcsOutage`), because it stores its state on disk.
 """
 
 import asyncio
 import contextlib
 import os
 import signal
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any, Protocol, Self
@@ -22,6 +23,7 @@ from raycons.runtime.system.processes import descendants
 
 STORE_BYTES = 80 * 1024 * 1024  # for Ray's objects, which are not used
 REPAIR_GRACE_S = 3.0  # longer than Ray needs to restart a member, shorter than a round
+OUTAGE_S = (2.0, 20.0)  # the range of its duration; after 60 s Ray ends the processes of its nodes
 
 
 class Nodes(Protocol):
@@ -196,3 +198,33 @@ async def spread_cluster(**settings: Any) -> AsyncIterator[AsyncCluster]:
     finally:
         await cluster.close()
         await aio.stop(name, destroy=True)
+
+
+class GcsOutage:
+    """Kills the GCS, and restarts it after a while. Members and connected clients must not notice.
+
+    Without it, Ray starts no processes, finds no actors by name, and notices no failures.
+
+    Args:
+        nodes: the cluster's nodes; the first runs the GCS.
+        draw: a random number from 0 to 1, which determines the duration.
+    """
+
+    def __init__(self, nodes: Nodes, draw: float) -> None:
+        self._nodes = nodes
+        self._away_s = OUTAGE_S[0] + (OUTAGE_S[1] - OUTAGE_S[0]) * draw
+        self._since: float | None = None
+
+    async def inject(self) -> None:
+        """Kill the GCS."""
+        self._since = time.monotonic()
+        await self._nodes.kill_gcs()
+
+    async def heal(self) -> None:
+        """Restart the GCS after its outage, if it was killed."""
+        if self._since is None:
+            return
+        try:
+            await asyncio.sleep(self._since + self._away_s - time.monotonic())
+        finally:  # even after an interrupt, because nothing can be stopped without a control plane
+            await self._nodes.start_gcs()

@@ -30,6 +30,5 @@ causes          the step that led to an election
 verdict         the result of a check
 zones           a fast linearizability check for puts of unique values
 picture         roles, faults, throughput and latency over time
-axes            the vertical axes of that picture
 log_grid        the logs, as in the figures of the Raft paper
 """

@@ -1,16 +1,16 @@
 """Draws an experiment as SVG: faults, roles, throughput and latency on one linear time axis."""
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from statistics import median, median_low
 from typing import NamedTuple
 
 from raycons.charts.events import Event, Kind
-from raycons.charts.plot import Scale
+from raycons.charts.plot import Scale, scale, ticks
 from raycons.charts.svg import text_with_halo
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.lab.experiments import axes, log_grid
+from raycons.lab.experiments import log_grid
 from raycons.lab.experiments.calls import Period
 from raycons.lab.experiments.contract import MemberLog
 from raycons.trace import link_row, timeline
@@ -18,7 +18,7 @@ from raycons.trace.spans import RUNNING
 from raycons.trace.time_scale import TimeScale, make_time_scale, percent
 from raycons.trace.timeline import CHARACTER_WIDTH, SAVED_WIDTH, heading
 from raycons.trace.trace import Trace
-from raycons.util.formatting import format_short
+from raycons.util.formatting import format_duration, format_short
 
 LINE = 15  # pixels: the height of a line of text
 PLOT = 84  # and of a plot
@@ -30,6 +30,10 @@ LONG_WAIT = 1.5  # times the usual latency
 OPERATIONS_PER_BIN = 3  # of each client, for a median and a maximum
 
 Mark = tuple[float, str]
+AXIS_WIDTH = 42  # pixels, left of the plots
+TICK_SPACING = 13  # pixels
+SPIKE = 3  # times the usual value
+SPIKE_SHARE = 0.03  # of the busy time; anything longer is a level of its own
 
 
 class OperationRow(NamedTuple):
@@ -81,7 +85,7 @@ def draw(
         parts += _throughput(located.values(), dropped, trace.end_s, y)
         parts += _idle_bands(idle, scale, y)
         y += PLOT_ROW
-    axis = axes.latency_axis([each.latency_ms for each in operations if each.ok], PLOT)
+    axis = latency_axis([each.latency_ms for each in operations if each.ok], PLOT)
     for location, local in sorted(located.items()):
         name = f"latency at {labels.get(location) or location}" if location else "latency"
         parts += _latency(name, local, axis, trace.end_s, y)
@@ -97,7 +101,7 @@ def draw(
         y += log_grid.height(logs)
     steps = "".join(f" At {at_s:.3f} s: {text}." for at_s, text in marks[:40])
     description = f"Roles, throughput and latency of {title}.{steps}"
-    svg = timeline.plain_svg(parts, y, description, axes.WIDTH if operations else timeline.MARGIN)
+    svg = timeline.plain_svg(parts, y, description, AXIS_WIDTH if operations else timeline.MARGIN)
     return Picture(svg, y + 2 * timeline.MARGIN, description)
 
 
@@ -199,13 +203,13 @@ def _throughput(
     groups: Iterable[Sequence[OperationRow]], dropped: int, end_s: float, y: int
 ) -> Iterator[str]:
     values = [sum(each) for each in zip(*(rates(group, end_s) for group in groups), strict=True)]
-    axis, peak = axes.rate_axis(values, PLOT), max(values)
+    axis, peak = rate_axis(values, PLOT), max(values)
     notes = ["operations per second" if peak else "no operation succeeded"]
     notes += [f"a peak of {format_short(peak)} is cut off"] if peak > 1.01 * axis.most else []
     notes += [f"{dropped:,} dropped, because the backlog was full"] if dropped else []
     yield _frame("throughput", "; ".join(notes), y)
     yield _bars(values, axis, "rate", y)
-    yield from axes.draw(axis, y + PLOT_ROW) if peak else ()
+    yield from _grid_lines(axis, y + PLOT_ROW) if peak else ()
 
 
 def _latency(
@@ -235,7 +239,7 @@ def _latency(
     yield _bars(failing, Scale(0, 1, False, 0, PLOT), "failed", y)
     yield _bars([max(each, default=0.0) for each in bins], axis, "slowest", y)
     yield _bars([median(each or [0.0]) for each in bins], axis, "median", y)
-    yield from axes.draw(axis, y + PLOT_ROW, axes.latency_label) if any(bins) else ()
+    yield from _grid_lines(axis, y + PLOT_ROW, latency_label) if any(bins) else ()
 
 
 def _idle_bands(idle: Iterable[Period], scale: TimeScale, y: int) -> Iterator[str]:
@@ -265,3 +269,55 @@ def _bars(values: Sequence[float], axis: Scale, kind: str, y: int) -> str:
         if height != before
     )
     return f'<path class="{kind}" d="M0 {y + PLOT_ROW}{steps}z"/>'
+
+
+def rate_axis(rates: Sequence[float], height: int) -> Scale:
+    """A linear axis, which cuts off a short burst such as the backlog after an outage.
+
+    >>> rate_axis([100] * 99 + [200], 80).most, rate_axis([100] * 99 + [9000], 80).most
+    (200.0, 150.0)
+    """
+    busy = sorted((round(rate, 6) for rate in rates if rate), reverse=True) or [1.0]
+    level = busy[min(math.ceil(SPIKE_SHARE * len(busy)), len(busy) - 1)]
+    return scale([0, 1.5 * level if busy[0] > SPIKE * level else busy[0]], 0, height)
+
+
+def latency_axis(latencies_ms: Sequence[float], height: int) -> Scale:
+    """An axis for all latencies, which is logarithmic if some are far above others.
+
+    >>> latency_axis([20, 21, 40], 80)[:3], latency_axis([20, 21, 900], 80)[:3]
+    ((0.0, 40.0, False), (10.0, 1000.0, True))
+    """
+    values = sorted(ms for ms in latencies_ms if ms > 0) or [1.0]
+    low, high = values[len(values) // 100], values[-1]
+    if high <= SPIKE * low:
+        return scale([0, high], 0, height)
+    least = 10.0 ** math.floor(math.log10(low / 1.5))  # so that the lowest bars have some height
+    return Scale(least, scale([high / 1e3, high], 0, height).most, True, 0, height)
+
+
+def latency_label(latency_ms: float) -> str:
+    """A tick on an axis in milliseconds.
+
+    >>> latency_label(500), latency_label(2000)
+    ('500', '2 s')
+    """
+    return format_duration(latency_ms).removesuffix(" ms")
+
+
+def _grid_lines(
+    axis: Scale, base: int, label: Callable[[float], str] = format_short
+) -> Iterator[str]:
+    """The grid lines and their labels, upward from `base`."""
+    levels = ticks(axis)
+    if axis.is_log and axis.at(2 * axis.least) < TICK_SPACING:
+        levels = [level for level in levels if f"{level:e}".startswith("1")]
+    taken = -math.inf
+    for level in levels:
+        if (height := axis.at(level)) >= taken + TICK_SPACING:
+            taken, y = height, base - height
+            yield (
+                f'<line class="level" x1="-3" x2="100%" y1="{y:.1f}" y2="{y:.1f}"/>'
+                f'<text class="soft" x="-6" y="{y + 4:.1f}" text-anchor="end">'
+                f"{label(level)}</text>"
+            )

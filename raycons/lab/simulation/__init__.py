@@ -11,7 +11,6 @@ byte_limits     lowers the limits at which members apply backpressure
 buggify         rare but legal choices at marked points of the shipped code
 
 tracing         records what the members do, for charts
-log_tracing     records how their logs change
 by_hand         single-decree Paxos, one message at a time
 elections       figure 16 of the Raft paper
 merging         replicas that accept writes during a partition, and merge them

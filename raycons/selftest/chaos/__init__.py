@@ -1,9 +1,8 @@
 """Runs a real cluster under load and the faults of `raycons.lab.chaos`, to prove it loses nothing.
 
-run, rounds       a run, and its rounds of faults
+run, rounds       a run with its clients, and its rounds of faults
 rpc_failures      lets Ray's actor calls fail
 
-load              all clients of a run
 registers         writes to CASPaxos that are all verified afterwards
 etcd_ledger       such writes through etcd's protocol
 coordination      clients of locks and a watch

@@ -19,15 +19,15 @@ from raycons.lab.chaos.kinds import EXCLUSIVE_KINDS, select_kinds
 from raycons.lab.chaos.ledger import Ledger
 from raycons.lab.chaos.nodes import Nodes
 from raycons.lab.chaos.proofs import Proof
-from raycons.lab.chaos.recorded_clients import HistoryResult, RecordedClients
+from raycons.lab.chaos.recorded_clients import RECORDED_CLIENTS, HistoryResult, RecordedClients
 from raycons.lab.chaos.schedule import rounds
 from raycons.lab.chaos.target import ClusterUnderTest
 from raycons.runtime.cluster.status import ClusterStatus
-from raycons.selftest.chaos.coordination import LockWorkload
-from raycons.selftest.chaos.load import WRITERS, Workload
+from raycons.selftest.chaos.coordination import HOLDERS, LockWorkload
 from raycons.selftest.chaos.registers import RegisterLedger
 from raycons.selftest.chaos.report import ChaosReport, FaultRound, availability, by_kind, recovered
 from raycons.selftest.chaos.rounds import Nemesis
+from raycons.selftest.chaos.timeline import Timeline
 from raycons.selftest.chaos.workloads.contract import FeatureWorkload
 from raycons.selftest.chaos.workloads.limiters import LimiterWorkload
 from raycons.selftest.chaos.workloads.maps import MapWorkload
@@ -38,6 +38,9 @@ CHECK_TIMEOUT_S = 120.0  # the timeout for checking the history
 WARM_UP_S = 1.0  # the duration of the load before the first fault
 
 Progress = Callable[[float, str], None]  # called with the elapsed seconds and the next step
+WRITERS = 16
+WRITE_INTERVAL_S = 0.02  # between two writes of a writer; it limits how many the audit must read
+PAUSE_S = 0.1  # after a write that was not acknowledged
 
 
 class ChaosPlan(msgspec.Struct, frozen=True):
@@ -222,3 +225,67 @@ def _report(
         incidents=course.incidents,
         acknowledged_per_second=per_second,
     )
+
+
+class Workload:
+    """All clients of a run.
+
+    Args:
+        target: the cluster.
+        ledger: the writers' record.
+        recorded clients: the recorded clients.
+        coordination: the clients with locks and a watch, if the protocol has a log.
+        workloads: the clients of other features.
+    """
+
+    def __init__(
+        self,
+        target: ClusterUnderTest,
+        ledger: Ledger,
+        recorded_clients: RecordedClients,
+        coordination: LockWorkload | None = None,
+        workloads: Sequence[FeatureWorkload] = (),
+    ) -> None:
+        self.timeline = Timeline()
+        self._target = target
+        self._ledger = ledger
+        self._recorded_clients = recorded_clients
+        self._coordination = coordination
+        self._workloads = workloads
+        self._stopping = False
+
+    @contextlib.asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Run all clients until the end of the block; each then finishes its current operation."""
+        async with asyncio.TaskGroup() as group:
+            for client in range(WRITERS):
+                group.create_task(self._write(client))
+            for client in range(RECORDED_CLIENTS):
+                group.create_task(
+                    self._recorded_clients.run(self._target.workload_kv, client, self._is_over)
+                )
+            if self._coordination is not None:
+                for client in range(HOLDERS):
+                    group.create_task(self._coordination.hold(client, self._is_over))
+                group.create_task(self._coordination.write(self._is_over))
+                group.create_task(self._coordination.watch())
+            for workload in self._workloads:
+                group.create_task(workload.run(self._is_over))
+            try:
+                yield
+            finally:
+                self._stopping = True
+
+    def _is_over(self) -> bool:
+        return self._stopping
+
+    async def _write(self, client: int) -> None:
+        while not self._stopping:
+            issued = time.monotonic()
+            try:
+                done = await self._ledger.write(self._target.cluster, client)
+            except RayconsError:
+                done = False  # the ledger records it as unknown
+            if done:
+                self.timeline.acknowledged(issued, time.monotonic())
+            await asyncio.sleep(WRITE_INTERVAL_S if done else PAUSE_S)

@@ -3,7 +3,6 @@
 patch                changes the shipped code, and restores it
 registry             all mutants by name
 scenarios            the conditions that some mutants need to have an effect
-lock_scenarios       such conditions for locks, leases and watches
 register_scenarios   such conditions for CASPaxos
 detection            measures how many seeds it takes to find each mutant
 page                 writes the results into a Markdown file, for `raycons mutants --update`

@@ -11,10 +11,8 @@ import msgspec
 import pytest
 
 from raycons.errors import BadArgument, Unavailable
-from raycons.lab.chaos import gcs
-from raycons.lab.chaos.gcs import GcsOutage
 from raycons.lab.chaos.kinds import create_fault, select_kinds
-from raycons.lab.chaos.nodes import NodeReplacement, Reboot
+from raycons.lab.chaos.nodes import OUTAGE_S, GcsOutage, NodeReplacement, Reboot
 from raycons.lab.chaos.schedule import PlannedFault
 from raycons.runtime.cluster.settings import ClusterSettings
 from tests.cli.sandbox import Sandbox
@@ -68,7 +66,7 @@ def test_what_comes_back(kind: type[Reboot], disk: str) -> None:
 def test_the_control_plane_is_back_after_its_time_and_when_interrupted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(gcs, "OUTAGE_S", (0.05, 3600.0))
+    monkeypatch.setattr("raycons.lab.chaos.nodes.OUTAGE_S", (0.05, 3600.0))
     nodes = FakeNodes()
 
     async def interrupted(outage: GcsOutage) -> None:
@@ -149,6 +147,6 @@ def test_clients_do_not_notice_that_the_control_plane_is_lost(
     assert len(outages) >= 2
     for one in outages:
         away_s = one["healed_s"] - one["began_s"]
-        assert away_s > gcs.OUTAGE_S[0]
+        assert away_s > OUTAGE_S[0]
         assert one["silence_ms"] < 1000 * away_s  # writes went on meanwhile
     assert any("kill" in one["kinds"] for one in report["incidents"])  # Ray still restarts members

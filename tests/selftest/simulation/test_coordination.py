@@ -14,7 +14,7 @@ from raycons.runtime.state_machines.kv.coordination import (
     RevokeLease,
 )
 from raycons.runtime.state_machines.kv.formats import Coordination
-from raycons.selftest.mutants.lock_scenarios import contended_locks
+from raycons.selftest.mutants.coordination import contended_locks
 from raycons.selftest.simulation.coordination.lease_checker import LeaseChecker
 from raycons.selftest.simulation.coordination.lock_clients import GRACE_S
 from raycons.selftest.simulation.coordination.model import IDS_PER_COMMAND, CoordinationOracle

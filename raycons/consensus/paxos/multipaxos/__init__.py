@@ -62,7 +62,6 @@ one `Leader` to the next. The other features are parts that own their state:
     clock         the time of new entries
     progress      a leader's view of a peer
     proxy         a proxy leader, which has no disk
-    proxy_times   how fast each proxy is
 
 Departures from the paper
 -------------------------

@@ -6,6 +6,5 @@ members           a member whose every step the invariants check
 invariants        checks acceptors, ballots, and each register's chain of changes
 chains            that chain: what each request did, and in what order
 history           checks every answer that a client receives
-reconfiguration   adds and removes members
 rare_events       the rare events that a campaign should reach
 """

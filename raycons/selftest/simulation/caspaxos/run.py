@@ -6,6 +6,7 @@ tombstones must be gone, whatever disturbed their collection.
 """
 
 from collections import Counter
+from collections.abc import Callable
 from typing import Any
 
 from raycons.consensus.configuration import Configuration, Peer, Role
@@ -13,25 +14,102 @@ from raycons.consensus.paxos.caspaxos.collection_pacing import COLLECTION_RTTS
 from raycons.consensus.paxos.caspaxos.messages import Key
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.environment.network import EndpointId, Network
-from raycons.lab.simulation.processes.clients import KvClient
+from raycons.lab.simulation.processes.clients import ClientProcess, KvClient
 from raycons.lab.simulation.quorums import draw_shape
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import Violation, World
 from raycons.runtime.member.caspaxos.register_storage import KnownConfiguration, RegisterStorage
 from raycons.runtime.member.caspaxos.tombstones import MAX_BACKOFF
+from raycons.runtime.member.protocol import Action, MembershipChanged, ReserveId
 from raycons.selftest.simulation.caspaxos.history import RegisterHistoryChecker
 from raycons.selftest.simulation.caspaxos.invariants import RegisterInvariants
 from raycons.selftest.simulation.caspaxos.members import RegisterMember, RegisterProcess
-from raycons.selftest.simulation.caspaxos.reconfiguration import RegisterReconfigurer
 from raycons.selftest.simulation.caspaxos.scenario import draw_register_scenario
 from raycons.selftest.simulation.nemesis.faults import Nemesis
 from raycons.selftest.simulation.nemesis.impostors import ImpostorInjector
+from raycons.selftest.simulation.nemesis.reconfiguration import ENDPOINT, Reconfigurer
 from raycons.selftest.simulation.phases import RECOVERY_S, PhasedRun
 
 # The longest time that a collection needs to find leftovers, wait for other collectors, and try
 # again; in multiples of `collect_after_s`, or of the duration of a collection if that is longer.
 COLLECTION_STEPS = 4 * MAX_BACKOFF
 SLOW_RTT_S = 1.0  # a member may have scheduled its next attempt while its links were clogged
+CONCURRENT_RESERVATION_SHARE = (
+    0.3  # the share of reservations that two reconfigurers make at the same time
+)
+
+
+class RegisterReconfigurer(Reconfigurer[RegisterMember]):
+    """A group of registers has no leader to hand over. Orders name a configuration by its epoch."""
+
+    order_timeout_s = 4.0  # a change copies every register to the new voters
+
+    def __init__(
+        self,
+        world: World,
+        network: Network,
+        scenario: Scenario,
+        members: dict[ReplicaId, RegisterMember],
+        build: Callable[[ReplicaId], RegisterMember],
+    ) -> None:
+        super().__init__(world, network, scenario, members, build)
+        # In production, a disconnected reconfigurer may be replaced while it still runs.
+        self._double = ClientProcess(ENDPOINT - 1, world, network, scenario, members)
+        self._ids: set[ReplicaId] = set()  # that either reconfigurer has reserved
+
+    def start(self) -> None:
+        """Start both reconfigurers."""
+        super().start()
+        self._double.start()
+
+    def _send_request(self, action: Action, based_on: int, then: Callable[[Any], None]) -> None:
+        begins = self.running and not (self._busy or self._resting)
+        if (
+            begins
+            and isinstance(action, ReserveId)
+            and self.random.random() < CONCURRENT_RESERVATION_SHARE
+        ):
+            deadline = self._double.now + self.order_timeout_s
+            self._double.core.change_members(action, based_on, deadline, self._check_reserved_id)
+            self._double.end_turn()
+        super()._send_request(action, based_on, then)
+
+    def _on_reserved(self, result: Any) -> None:
+        self._check_reserved_id(result)
+        super()._on_reserved(result)
+
+    def _check_reserved_id(self, result: Any) -> None:
+        if isinstance(result, MembershipChanged):
+            if result.value in self._ids:
+                raise Violation("ids-once", f"replica id {result.value} was assigned twice")
+            self._ids.add(result.value)
+
+    def latest_configuration(self) -> tuple[int, Configuration]:
+        """The epoch of the newest configuration that any member has used, and the configuration."""
+        known = max(
+            (member.known_configuration for member in self._members.values()),
+            key=lambda at: at.epoch,
+        )
+        return known.epoch, known.configuration
+
+    def _may_change(self, index: int, configuration: Configuration) -> bool:
+        return not configuration.joint
+
+    def _base_configuration(self, reserved: MembershipChanged, index: int) -> int:
+        return index
+
+    def _is_still_member(self, id: ReplicaId) -> bool:
+        return any(
+            id in other.configuration.ids
+            for other in self._members.values()
+            if other.running and other.id != id
+        )
+
+    def transfer(self) -> None:
+        """Do nothing: registers have no leader."""
+
+    def lose_synced_writes(self) -> None:
+        """Do nothing: the group could not notice that an acceptor has forgotten something."""
 
 
 class RegisterRun(PhasedRun):

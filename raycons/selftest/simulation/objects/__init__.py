@@ -5,6 +5,5 @@ model     one plain instance of it, with which members and clients must agree
 clients   install the class, call it, and upgrade it
 hazards   calls that kill members
 hosts     slow threads, and the record of deaths
-operator  drops those calls, or fixes the hosts
 run       one seed
 """

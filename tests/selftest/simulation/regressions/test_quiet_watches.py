@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from raycons.lab.simulation.scenario import draw_seed
 from raycons.runtime.member.protocol import LONG_POLL_S
-from raycons.selftest.mutants.lock_scenarios import contended_locks
+from raycons.selftest.mutants.coordination import contended_locks
 from raycons.selftest.simulation.coordination import watcher
 from raycons.selftest.simulation.phases import ViolationRecord
 from raycons.selftest.simulation.run import LogRun
