@@ -166,7 +166,7 @@ def test_a_wall_clock_that_jumps_expires_nobody(
                 # The leader asks once a second whether a session ran out.
                 shell = members.members[members.leader()].shell
                 assert shell is not None
-                shell.engine._propose_due(boottime())
+                shell.engine._due.step(boottime())
                 await kv.put("key", b"after")
             leader = members.leader()
             assert members.status(leader)["term"] == term

@@ -15,6 +15,10 @@ or after several that arrived together. After an answer from a follower or from 
 command, the call may be unnecessary: `receive`, `durable` and `handle_client` return whether it is
 needed.
 
+The engine leaves the rest to the helpers in `serving`. Each has a `step(now)`, which does the work
+that is due, so a turn is a list of steps. A helper that rarely has work says so in a plain
+attribute, `in_use` or `due_at`, which saves the call.
+
 Writing and applying take the most time, so messages leave before both. A follower defers applying
 until its disk has begun the last write, or for 20 ms. Applying holds the interpreter's lock, which
 a thread needs to begin a sync, and occupies a core that the leader may need. A member with waiting
@@ -38,7 +42,6 @@ from raycons.consensus.contract import (
     NEVER,
     Apply,
     Entry,
-    EntryId,
     EntryKind,
     InstallSnapshot,
     Outdated,
@@ -46,7 +49,6 @@ from raycons.consensus.contract import (
     PersistAccepted,
     ReadFailed,
     ReadReady,
-    Refusal,
     Retired,
     RoleChanged,
     Send,
@@ -61,19 +63,17 @@ from raycons.runtime.member.monitoring.report import (
     CommitHistory,
     RoleChange,
     RoleHistory,
+    TimeoutCheck,
     replica_status,
-    timeout_warning,
 )
 from raycons.runtime.member.ports import EnginePorts
-from raycons.runtime.member.protocol import CopyReport, Propose, StatusReply, Submit
+from raycons.runtime.member.protocol import CopyReport, Propose, Submit
 from raycons.runtime.member.protocols import ANSWERS, PROTOCOLS, MakeReplica
-from raycons.runtime.member.serving.announced_digests import AnnouncedDigests
-from raycons.runtime.member.serving.applier import BACKLOG_BYTES, MACHINE, Applier, OutdatedRelease
-from raycons.runtime.member.serving.backups import Backups
-from raycons.runtime.member.serving.digests import Digests
-from raycons.runtime.member.serving.gathering import MAX_COMMANDS, SMALL_BYTES
-from raycons.runtime.member.serving.linger import Linger
+from raycons.runtime.member.serving.applier import BACKLOG_BYTES, Applier, OutdatedRelease
+from raycons.runtime.member.serving.due_commands import DueCommands
+from raycons.runtime.member.serving.gathering import SMALL_BYTES
 from raycons.runtime.member.serving.peer_copies import PeerCopies
+from raycons.runtime.member.serving.proposals import Proposals
 from raycons.runtime.member.serving.requests import PendingRequests
 from raycons.runtime.member.serving.separate_roles import (
     PeersAsClients,
@@ -81,9 +81,8 @@ from raycons.runtime.member.serving.separate_roles import (
     ReplicaService,
 )
 from raycons.runtime.member.serving.service import ClientService
-from raycons.runtime.member.serving.snapshots import SnapshotTransfers
 from raycons.runtime.member.serving.streams import StateStreams
-from raycons.runtime.member.storage.layout import bootstrap, read_identity
+from raycons.runtime.member.storage.layout import read_identity
 from raycons.runtime.member.storage.log_size import NeededLog
 from raycons.runtime.member.storage.snapshot_room import SnapshotRoom
 from raycons.runtime.state_machines.contract import STAMPED_FORMAT, VERSION, Machine, State
@@ -91,17 +90,9 @@ from raycons.runtime.state_machines.null_machine import NullMachine
 from raycons.runtime.store.contract import Store
 from raycons.runtime.transport.contract import ClientId
 
-__all__ = ["ANSWERS", "Engine", "bootstrap"]
-
-DUE_INTERVAL_S = 1.0  # how often a leader asks its state machine for a command that is due
-TIMER_PAUSE_S = 0.004  # at most, between two such commands, if a user's object has timers
-WARN_AGAIN_S = 600.0  # about an election timeout that is too short
-CHUNKS_BEFORE_VIEW = 2  # written in one turn, so that a view can open under constant writes
 # Sync a received snapshot in parts: one large sync would delay all others on that disk.
 UNSYNCED_BYTES = MIB // 2
 WHOLE_LOG = NeededLog()
-
-_encode = msgspec.msgpack.Encoder().encode
 
 
 class Engine:
@@ -165,28 +156,35 @@ class Engine:
         self._staged_bytes = 0  # of a snapshot, since the last sync for it
         self._disk_idle = True  # False: the last write may not have begun
 
-        # The engine's own deadlines.
-        self._due_at = now + DUE_INTERVAL_S if duty == Duty.REPLICA else NEVER
-        self._due_proposed: Index = 0
-        self._due_term = 0  # in which the state machine was last asked
-        self._check_timeout_at = now  # with the first tick after this time
-
         self._roles = RoleHistory()
         self._commits = CommitHistory(raft, now)
+        self._timeout_check = TimeoutCheck(self.replica, self._ports, now)
         self._opened_at = now
         self.snapshots_installed = 0
         self.messages_ignored = 0  # known messages that this sender should not send
-        chunk_bytes = member.snapshot_chunk_bytes
-        self._snapshots = SnapshotTransfers(
-            self.replica, self.state, ports, random, chunk_bytes, self._storage.state_bytes
-        )
-        self._digests = Digests(self.state, self._machine)
-        backups = Backups(self.state, ports, chunk_bytes)
-        self._announced = AnnouncedDigests(self._storage, self._machine)
-        self._streams = StateStreams(self._snapshots, backups, self._digests, self._announced)
         self._room = SnapshotRoom()
         self.replica.admit_chunk = self._room.admit
-        self._service = make_service(
+
+        self._applier = Applier(
+            self._storage,
+            self._machine,
+            self._requests,
+            ports,
+            member,
+            version,
+            self._configuration_changed,
+        )
+        self._streams = StateStreams(
+            self.replica,
+            self._storage,
+            self._machine,
+            self._applier,
+            ports,
+            random,
+            member.snapshot_chunk_bytes,
+            self.status,
+        )
+        self._service: ClientService = make_service(
             self.replica,
             self._machine,
             self.state,
@@ -197,21 +195,17 @@ class Engine:
             member,
         )
         self._service.stamp, self._service.committed = stamp, (0, now)
-        self._linger = Linger(self._service.in_flight, self._service.window, duty)
-        self._watches = self._service.watches
-        self._bounded = self._service.bounded
-        self._read_pacer = self._service.read_pacer
-        self._held_commands = self._service.command_pacer.held
-        self._applier = Applier(
-            self._storage,
+        self._proposals = Proposals(self.replica, self._service, self._ports, duty)
+        self._due = DueCommands(
+            self.replica,
             self._machine,
-            self._requests,
-            ports,
+            self.state,
+            self._service,
+            self._proposals,
+            self._ports,
             member,
-            version,
-            self._service.configuration_changed,
+            now,
         )
-        self._applier.after_entry = self._announced.awaited
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -228,7 +222,7 @@ class Engine:
             self.replica.receive(sender, message, now)
         elif type(message) is Propose:
             if self.is_leader:
-                self._propose_own(message.command, now)
+                self._proposals.propose(message.command, now)
         elif type(message) is CopyReport:
             self._service.copies.add(sender, message, now)
         elif not self._service.handle_peer(sender, message, now):
@@ -254,7 +248,7 @@ class Engine:
         if not self._service.handle_request(client, message, now):
             self.messages_ignored += 1
         is_small = type(message) is Submit and len(message.payload) <= SMALL_BYTES
-        return not (is_small and self._keeps_gathering())
+        return not (is_small and self._proposals.keeps_gathering(self._durable < self._persisted))
 
     def update_addresses(self, addresses: Addresses) -> None:
         """See GroupEngine: the member sends them to its clients."""
@@ -280,7 +274,7 @@ class Engine:
             send = held.popleft()
             self._ports.send(send.to, send.message)
         storage = self._storage
-        needed = self._snapshots.retention.needed(now) if storage.log_is_long else WHOLE_LOG
+        needed = self._streams.snapshots.retention.needed(now) if storage.log_is_long else WHOLE_LOG
         cut = storage.durable(number, needed)
         if cut is not None:
             fields = {"through": cut, "log_bytes": self._storage.log_bytes}
@@ -288,66 +282,34 @@ class Engine:
         return self._has_work()
 
     def _has_work(self) -> bool:
-        if self._service.gathered and not self._keeps_gathering():
+        if self._service.gathered and not self._proposals.keeps_gathering(
+            self._durable < self._persisted
+        ):
             return True
         return self.replica.pending or bool(self._applier.waiting)
 
-    def _keeps_gathering(self) -> bool:
-        if self._linger.until < NEVER:
-            return self._linger.wants_more(len(self._service.gathered))
-        replica = self.replica
-        return (
-            self._durable < self._persisted
-            and replica.uncommitted_bytes > 0
-            and not replica.disk_lags
-            and len(self._service.gathered) < MAX_COMMANDS
-        )
-
     def tick(self, now: float) -> None:
         """See GroupEngine."""
-        replica = self.replica
-        replica.tick(now)
-        if now >= self._due_at:
-            self._propose_due(now)
-        if self._watches.in_use:
-            for command in self._watches.due_revocations(now):
-                self._revoke(command, now)
-        if self._bounded.in_use or now >= self._bounded.check_at:
-            self._bounded.tick(now)
-        if self._requests.transferring and replica.role == "leader" and not replica.transferee:
-            self._requests.transfers_ended(0)
-        for client, request in self._service.probes.take_due(now):
-            self._service.answer_probe(client, request)
-        if now >= self._check_timeout_at:
-            self._check_election_timeout(now)
-
-    def _check_election_timeout(self, now: float) -> None:
-        warning = timeout_warning(self.replica, now)
-        self._check_timeout_at = now + (WARN_AGAIN_S if warning else DUE_INTERVAL_S)
-        if warning:
-            self._ports.event("election-timeout-too-short", {"warning": warning})
+        self.replica.tick(now)
+        if now >= self._due.due_at:
+            self._due.step(now)
+        if self._service.watches.in_use:
+            self._proposals.revoke_leases(now)
+        self._service.tick(now)
+        if now >= self._timeout_check.due_at:
+            self._timeout_check.step(now)
 
     def next_deadline(self) -> float:
         """See GroupEngine."""
-        applier, streams = self._applier, self._streams
-        deadline = min(
+        return min(
             self.replica.next_deadline(),
-            applier.apply_at,
-            applier.write_out_at,
-            self._due_at,
-            self._linger.until,
-            self._service.probes.due_at,
-            self._bounded.check_at,
-            self._read_pacer.resume_at,
-            self._held_commands.resume_at,
+            self._proposals.linger.until,
+            self._due.due_at,
+            self._applier.apply_at,
+            self._applier.write_out_at,
+            self._service.next_deadline(),
+            self._streams.next_deadline() if self._streams.in_use else NEVER,
         )
-        if self._watches.in_use:
-            deadline = min(deadline, self._watches.next_deadline())
-        if self._bounded.in_use:
-            deadline = min(deadline, self._bounded.next_deadline())
-        if streams.in_use:
-            return 0.0 if streams.has_work else min(deadline, streams.read_at)
-        return deadline
 
     @property
     def is_leader(self) -> bool:
@@ -357,54 +319,35 @@ class Engine:
 
     def end_of_turn(self, now: float) -> None:
         """See GroupEngine."""
-        if now >= self._held_commands.resume_at:
-            self._service.command_pacer.resume(now)
-        gathered = self._service.gathered
-        if gathered and not (self._service.takes_commands() and self._linger.holds(gathered, now)):
-            self._propose_gathered(now)
+        self._proposals.step(now)
         for effect in self.replica.drain(now):
             _PERFORM[type(effect)](self, effect, now)
         if self._storage.staging and not self.replica.incoming:
             self._storage.unstage()
-        applier, requests = self._applier, self._requests
-        if applier.waiting and (
-            self._disk_idle
-            or self.replica.role == "leader"
-            or requests.commands
-            or requests.reads
-            or self._bounded.in_use
-            or now >= applier.apply_at
-        ):
-            applier.apply(now)
-            if self._due_at < NEVER and self._machine.has_urgent_work:
-                self._due_at = min(self._due_at, now + self._due_pause_s)
-        if applier.waiting_bytes > BACKLOG_BYTES and self.replica.role != "leader":
-            applier.shorten_backlog(self.replica.settings.max_inflight_bytes, now)
-        if self._watches.in_use:
-            self._watches.serve(now)
-        if self._bounded.in_use:
-            self._bounded.serve(now)
-        if requests.reads:
-            self._service.serve_reads(now)
-        if now >= self._read_pacer.resume_at:
-            self._read_pacer.resume(now)
-        if requests.reads:
-            self._ports.flush()  # send the leadership check, and prepare the answers meanwhile
-            self._service.prepare_reads(now)
-        if now >= applier.write_out_at:
-            applier.flush_chunk(now)
+        if self._applier.waiting:
+            self._apply_committed(now)
+        self._service.step(now)
+        if now >= self._applier.write_out_at:
+            self._applier.flush_chunk(now)
         if self._streams.in_use:
-            if self._streams.has_work:
-                self._work_on_views(now)
-            self._streams.send_pieces(now)
-            self._streams.read_ahead(now)
+            self._streams.step(now)
         if now >= self._commits.due_at:
             self._commits.add(self.replica.commit, now)
+
+    def _apply_committed(self, now: float) -> None:
+        """Apply a slice of the entries, unless a follower can defer that for its disk."""
+        applier = self._applier
+        if self._disk_idle or now >= applier.apply_at or self._service.needs_entries():
+            applier.apply(now)
+            if self._due.due_at < NEVER:
+                self._due.applied(now)
+        if applier.waiting_bytes > BACKLOG_BYTES and self.replica.role != "leader":
+            applier.shorten_backlog(self.replica.settings.max_inflight_bytes, now)
 
     def set_load(self, load: float) -> None:
         """See GroupEngine: a busy member that takes commands waits for fuller entries."""
         if self._service.shares_entries(self.configuration.version):
-            self._linger.set_load(load)
+            self._proposals.linger.set_load(load)
 
     def set_disk_pressure(self, *, scarce: bool) -> None:
         """See GroupEngine: keep a shorter log."""
@@ -439,15 +382,18 @@ class Engine:
         self._service.committed = effect.entries[-1].time_us, now
         self._room.declined_bytes = 0  # the log has reached this member after all
 
+    def _configuration_changed(self, index: Index, configuration: Configuration) -> None:
+        self._service.configuration_changed(index, configuration)
+
     def _read_ready(self, effect: ReadReady, now: float) -> None:
         if effect.context < 0:  # a question of `bounded`
-            self._bounded.confirmed(effect.context, effect.index)
+            self._service.bounded.confirmed(effect.context, effect.index)
         else:
             self._requests.confirm_read(effect.context, effect.index)
 
     def _read_failed(self, effect: ReadFailed, now: float) -> None:
         if effect.context < 0:
-            self._bounded.failed(effect.context, effect.reason, now)
+            self._service.bounded.failed(effect.context, effect.reason, now)
             return
         leader = self._service.leader_hint(self.replica.leader)
         self._requests.fail_read(effect.context, leader, effect.reason)
@@ -466,19 +412,13 @@ class Engine:
         self._ports.event("role-changed", fields)
         if self._user_code is not None:
             self._user_code.note_role(effect.term, is_leader=effect.role == "leader")
-        if effect.role == "leader":
-            self._due_at = now + DUE_INTERVAL_S
-        else:
-            if self.identity.duty != Duty.REPLICA:
-                self._due_at = NEVER
-            self._due_proposed = 0
+        if effect.role != "leader":
             self._service.leadership_lost(effect.leader)
         if effect.leader:
             self._requests.transfers_ended(effect.leader)
             self._service.leader_elected(effect.term, effect.leader)
             self._machine.note_leader(effect.term)
-            if self._due_at < NEVER and self._machine.is_resuming:
-                self._due_at = now
+        self._due.role_changed(effect, now)
 
     def _retired(self, effect: Retired, now: float) -> None:
         self._held.clear()
@@ -490,7 +430,7 @@ class Engine:
     def _stage_chunk(self, effect: StageChunk, now: float) -> None:
         # Writing a piece takes a while, so let other processes on this core commit first.
         self._storage.stage(effect, self._ports.flush_and_yield)
-        self._snapshots.received(effect.sequence, len(effect.data))
+        self._streams.snapshots.received(effect.sequence, len(effect.data))
         self._staged_bytes += len(effect.data)
         if self._staged_bytes >= UNSYNCED_BYTES:
             self._staged_bytes = 0
@@ -502,43 +442,18 @@ class Engine:
         self._persisted = effect.number
         self._applier.snapshot_installed()
         self.snapshots_installed += 1
-        self._snapshots.installed()
+        self._streams.snapshots.installed()
         index, term = effect.meta.last
         self._ports.event("snapshot-installed", {"index": index, "term": term})
 
     def _stream_snapshot(self, effect: StreamSnapshot, now: float) -> None:
         self._streams.request_snapshot(effect, now)
 
-    # --- snapshots and digests --------------------------------------------------------------------
-
-    def _work_on_views(self, now: float) -> None:
-        """Open views once the store has the whole state, and continue a digest."""
-        if self._streams.needs_view:
-            for _ in range(CHUNKS_BEFORE_VIEW):
-                if self.state.pending_chunks():
-                    self._applier.flush_chunk(now)
-            if not self.state.pending_chunks():
-                self._streams.open_views(self._storage.snapshot_meta(), now)
-        if not self._digests.has_work:
-            self._announced.step()
-        task = self._digests.step()
-        if task is not None:
-            status = self.status(now)
-            status["digest"] = task.digest.hexdigest()
-            status["digest_at"] = task.applied
-            status["digest_records"] = task.digest.counted
-            self._ports.respond(task.client, StatusReply(task.request, _encode(status)))
-
-    # --- commands of the state machine ------------------------------------------------------------
+    # --- for the upkeep of a user's object --------------------------------------------------------
 
     def propose(self, command: bytes, now: float) -> None:
         """Try once to put a command of the state machine into the log, from any member."""
-        if isinstance(self._service, ReplicaService):
-            self._service.submit_due(command, now)
-        elif self.is_leader:
-            self._propose_own(command, now)
-        elif self.replica.leader:
-            self._ports.send(self.replica.leader, Propose(command))
+        self._proposals.submit(command, now)
 
     @property
     def peer_copies(self) -> PeerCopies:
@@ -582,83 +497,6 @@ class Engine:
         """The committed entries that wait for the state machine."""
         return self._applier.waiting
 
-    def _propose_gathered(self, now: float) -> None:
-        self._linger.release(self._service.gathered)
-        self._service.propose_gathered(now)
-
-    def _propose_own(self, command: bytes, now: float) -> EntryId | Refusal:
-        """Propose an expiry or a revocation, which must not overtake its holder's commands."""
-        if self._linger.until < NEVER:
-            self._propose_gathered(now)
-        version = self.replica.configuration.version
-        return self.replica.propose(self._service.stamped(command), MACHINE, version, now)
-
-    def _revoke(self, command: bytes, now: float) -> None:
-        """End the lease of a dead client, after its last commands."""
-        if isinstance(self._service, ReplicaService):
-            if self._service.gathered:
-                self._propose_gathered(now)
-            self._service.submit_revocation(command, now)
-        elif self.replica.role == "leader" and isinstance(self._propose_own(command, now), Refusal):
-            self._watches.revocation_refused(command, now)
-
-    def _propose_due(self, now: float) -> None:
-        """Propose the command that the state machine has due, one at a time."""
-        replica, service = self.replica, self._service
-        again_at = now + min(replica.reply_timeout_s(now), DUE_INTERVAL_S)  # if one is in flight
-        if isinstance(service, ReplicaService):
-            self._due_at = again_at
-            if service.due_placed <= self.state.applied[0]:
-                data = self._due_command(now)
-                if data is None:
-                    self._due_at = self._next_due_at(now)
-                else:  # other replicas may forward the same command, which does no harm
-                    if service.gathered:  # an expiry must not overtake its holder's commands
-                        self._propose_gathered(now)
-                    service.submit_due(data, now)
-                    self._due_at = now + self._due_pause_s
-            return
-        if replica.role != "leader":
-            self._due_at = NEVER
-            return
-        if self.state.applied[0] < max(self._due_proposed, replica.term_start):
-            self._due_at = again_at
-            return
-        self._due_at = now + DUE_INTERVAL_S
-        data = self._due_command(now)
-        if data is None:
-            self._due_at = self._next_due_at(now)
-            return
-        outcome = self._propose_own(data, now)
-        if isinstance(outcome, EntryId):
-            self._due_proposed = outcome.index
-            self._due_at = now + self._due_pause_s
-
-    @property
-    def _due_pause_s(self) -> float:
-        has_timers = self._user_code is not None and self._user_code.has_timers
-        return (
-            min(self.settings.due_pause_s, TIMER_PAUSE_S)
-            if has_timers
-            else self.settings.due_pause_s
-        )
-
-    def _due_command(self, now: float) -> bytes | None:
-        if self._due_term != self.replica.term:
-            self._due_term = self.replica.term
-            self._machine.leader_changed()
-        time_us = self.replica.replicated_time_us(now)
-        return self._machine.keep_alive_command(
-            time_us, self._ports.is_connected
-        ) or self._machine.due_command(time_us)
-
-    def _next_due_at(self, now: float) -> float:
-        """When to ask the state machine again, early enough for the end of a lease."""
-        time_us = self.replica.replicated_time_us(now)
-        next_us = self._machine.next_due_us(time_us)
-        left_s = DUE_INTERVAL_S if next_us is None else (next_us - time_us) / 1e6
-        return now + min(max(left_s, self._due_pause_s), DUE_INTERVAL_S)
-
     # --- status -----------------------------------------------------------------------------------
 
     @property
@@ -673,22 +511,24 @@ class Engine:
 
     def status(self, now: float) -> dict[str, Any]:
         """See GroupEngine; a leader includes its followers."""
+        service, snapshots = self._service, self._streams.snapshots
+        held_commands = service.command_pacer.held.waiting
         return {
             **replica_status(self.replica, now),
             "applied": self.state.applied[0],
             "applied_in_store": self.state.applied_in_store[0],
             "log_bytes": self._storage.log_bytes,
             "store_bytes": self._store.size_bytes(),
-            "pending_commands": self._requests.count_commands() + self._held_commands.waiting,
-            "pending_reads": len(self._requests.reads) + self._read_pacer.waiting,
-            "clients": self._service.clients,
-            "snapshots_sent": self._snapshots.snapshots_sent,
+            "pending_commands": self._requests.count_commands() + held_commands,
+            "pending_reads": len(self._requests.reads) + service.read_pacer.waiting,
+            "clients": service.clients,
+            "snapshots_sent": snapshots.snapshots_sent,
             "snapshots_installed": self.snapshots_installed,
-            "snapshot_bytes_moved": self._snapshots.bytes_moved,
-            "last_snapshot_bytes": self._snapshots.last_snapshot_bytes,
+            "snapshot_bytes_moved": snapshots.bytes_moved,
+            "last_snapshot_bytes": snapshots.last_snapshot_bytes,
             "messages_ignored": self.messages_ignored,
-            "lag_s": self._service.lag_s(now) if self.replica.leader else None,
-            "leaderless_s": min(self._service.lag_s(now), now - self._opened_at),
+            "lag_s": service.lag_s(now) if self.replica.leader else None,
+            "leaderless_s": min(service.lag_s(now), now - self._opened_at),
             "earlier_commit": self._commits.earlier,
             **self._snapshot_status(),
             **self._roles.describe(now),

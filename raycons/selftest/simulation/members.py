@@ -100,9 +100,9 @@ class VirtualMember(MemberProcess):
         self._provocations.instrument(self.engine)
         if not self._scenario.production:
             if self._scenario.sharing is not None:
-                self.engine._watches.hold_s = self._scenario.sharing.hold_s
-            self.engine._linger.min_commands = 1
-            self.engine._linger.share = self._scenario.linger_share
+                self.engine._service.watches.hold_s = self._scenario.sharing.hold_s
+            self.engine._proposals.linger.min_commands = 1
+            self.engine._proposals.linger.share = self._scenario.linger_share
         self._image.on_started(self.engine)
         replica = self.engine.replica
         # The invariants get the replica's effects before they are carried out.
@@ -254,7 +254,7 @@ class VirtualMember(MemberProcess):
 
     def _end_turn(self, now: float) -> None:
         assert self.engine is not None
-        if self.engine._linger.until < NEVER:
+        if self.engine._proposals.linger.until < NEVER:
             serves = self.engine._service.takes_commands()
             self._counted("lingered" if serves else "stepped down while lingering", {})
         super()._end_turn(now)

@@ -174,7 +174,9 @@ def test_watches_that_have_ended_leave_no_questions_at_the_leader(
         etcd.put(b"b")
         stream.ask(PROGRESS)
         stream.ask(pb.WatchRequest(cancel_request={"watch_id": id}))
-    watches = fresh.local_cluster.members[fresh.local_cluster.leader()].shell.engine._watches
+    watches = fresh.local_cluster.members[
+        fresh.local_cluster.leader()
+    ].shell.engine._service.watches
     fresh.run(wait_until(lambda: not watches.in_use, seconds=5.0))
 
 

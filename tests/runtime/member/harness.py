@@ -8,8 +8,9 @@ from typing import Any
 
 from raycons.config import MemberSettings, RaftSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
-from raycons.runtime.member.engine import Engine, bootstrap
+from raycons.runtime.member.engine import Engine
 from raycons.runtime.member.protocol import Answer, Submit
+from raycons.runtime.member.storage.layout import bootstrap
 from raycons.runtime.state_machines.contract import VERSION, Command, Live, Notify, State, Table
 from raycons.runtime.store.contract import Batch
 from raycons.runtime.store.memory import MemoryStore

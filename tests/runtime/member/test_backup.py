@@ -4,10 +4,9 @@ import msgspec
 import pytest
 
 from raycons.runtime.cluster.settings import WINDOW
-from raycons.runtime.member.engine import bootstrap
 from raycons.runtime.member.protocol import BackupChunk, GetStatus, StatusReply
 from raycons.runtime.member.serving.backups import COPY_IDLE_S
-from raycons.runtime.member.storage.layout import LogBase
+from raycons.runtime.member.storage.layout import LogBase, bootstrap
 from raycons.runtime.member.storage.state_view import SnapshotInstaller
 from raycons.runtime.state_machines.contract import Table
 

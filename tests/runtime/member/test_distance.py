@@ -13,8 +13,8 @@ from raycons.lab.experiments.simulated import SimulatedBackend
 from raycons.lab.experiments.spec import experiment_spec
 from raycons.lab.experiments.workload import Workload
 from raycons.runtime.cluster.supervision.creation import initial_configuration
-from raycons.runtime.member.engine import DUE_INTERVAL_S
 from raycons.runtime.member.serving.applier import MACHINE
+from raycons.runtime.member.serving.due_commands import DUE_INTERVAL_S
 
 pytestmark = pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 
@@ -75,7 +75,7 @@ def test_expiries_follow_each_other_by_a_round_trip(
     protocol: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     group = start(protocol, 40)
-    monkeypatch.setattr(leader(group).engine, "_due_command", lambda now: b"\xc0")
+    monkeypatch.setattr(leader(group).engine._due, "_next_command", lambda now: b"\xc0")
     group.run(2 * DUE_INTERVAL_S)
     assert group.commit_index() > 10
 

@@ -9,7 +9,6 @@ from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import Refusal
 from raycons.errors import StoreCorrupt
 from raycons.runtime.member.codec import MemberCodec
-from raycons.runtime.member.engine import bootstrap
 from raycons.runtime.member.protocol import (
     AWAITED,
     AddLearner,
@@ -28,7 +27,7 @@ from raycons.runtime.member.protocol import (
     TransferLeadership,
 )
 from raycons.runtime.member.serving.requests import MAX_PREPARED_BYTES, PendingRequests
-from raycons.runtime.member.storage.layout import GroupKeys, restore
+from raycons.runtime.member.storage.layout import GroupKeys, bootstrap, restore
 from raycons.runtime.member.storage.state import CHUNK_BYTES
 from raycons.runtime.store.contract import Batch, Space
 

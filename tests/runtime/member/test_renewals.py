@@ -6,7 +6,7 @@ import pytest
 from raycons.config import Roles
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role, duties
 from raycons.consensus.paxos.multipaxos.messages import Accept
-from raycons.runtime.member.engine import bootstrap
+from raycons.runtime.member.storage.layout import bootstrap
 from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.state_machines.kv.etcd.messages import EtcdLeaseGrant
 from raycons.runtime.state_machines.kv.machine import KeyValueMachine

@@ -211,6 +211,6 @@ def test_waiting_commands_are_refused_without_a_leader() -> None:
 def test_an_expiry_follows_the_waiting_commands() -> None:
     group = after_a_burst()
     assert not group.turn(1)
-    group.engine._due_command = lambda now: b"expiry"
-    group.engine._propose_due(group.world.now)
+    group.engine._due._next_command = lambda now: b"expiry"
+    group.engine._due.step(group.world.now)
     assert [each.payload == b"expiry" for each in group.node.forwarded] == [False, True]

@@ -291,7 +291,8 @@ class TestLinger:
         engine = group.node.engine
         assert waits(group)
         engine.client_disconnected(0, True)
-        engine._watches._lost[b"lease"] = (0, b"revocation")
+        engine._service.watches._lost[b"lease"] = (0, b"revocation")
+        engine._service.watches.in_use = True
         group.end_turn()
         engine.tick(group.world.now)
         last = engine.replica.log.last_index

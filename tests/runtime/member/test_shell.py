@@ -21,9 +21,9 @@ from raycons.consensus.raft.messages import (
 )
 from raycons.errors import StoreCorrupt
 from raycons.runtime.member.clock import boottime
-from raycons.runtime.member.engine import bootstrap
 from raycons.runtime.member.protocol import GROUP, Answer, LeaderHint, Submit
 from raycons.runtime.member.shell import LATE_S, EngineRunner
+from raycons.runtime.member.storage.layout import bootstrap
 from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.sessions import (
     OpenSession,

@@ -11,7 +11,6 @@ from raycons.runtime.member.serving import pending_polls
 from raycons.runtime.member.serving.pending_polls import (
     LONG_POLL_S,
     PendingPolls,
-    _PendingRevocation,
 )
 from raycons.runtime.state_machines.kv.commands import Put
 from raycons.runtime.state_machines.kv.coordination import (
@@ -156,7 +155,7 @@ def test_an_owner_is_dead_though_its_leader_was_busy_at_that_moment(
         return refusals.pop() if refusals else propose(*arguments)
 
     monkeypatch.setattr(type(engine.replica), "propose", busy)
-    engine._watches._deaths[b"question"] = _PendingRevocation(world.now, b"the owner is dead")
+    engine._service.watches.revocation_refused(b"the owner is dead", world.now)
     world.run(1.0)
     assert not refusals
     assert world.nodes[leader].machine.count == 1  # type: ignore[union-attr]

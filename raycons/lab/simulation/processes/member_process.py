@@ -20,9 +20,10 @@ from raycons.lab.simulation.environment.network import EndpointId, Network, repl
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import World
 from raycons.runtime.member.admission import rejection_reason
-from raycons.runtime.member.engine import Engine, bootstrap
+from raycons.runtime.member.engine import Engine
 from raycons.runtime.member.links import PeerLinks
 from raycons.runtime.member.serving.pacing import CLIENT_BYTES
+from raycons.runtime.member.storage.layout import bootstrap
 from raycons.runtime.member.storage.peers import PeerTable
 from raycons.runtime.stamps import SEED_BYTES, make_stamp
 from raycons.runtime.state_machines.contract import Machine, State

@@ -9,12 +9,15 @@ from raycons.config import RaftSettings
 from raycons.consensus.configuration import Configuration, Duty, Peer
 from raycons.consensus.contract import NEVER, Replica
 from raycons.consensus.paxos.multipaxos.ballots import Ballot, owner_of, round_of
+from raycons.runtime.member.ports import EnginePorts
 
 MAX_ROLE_CHANGES = 32  # in the status, enough for several elections
 MAX_ELECTIONS = 8
 ADVISED_ROUND_TRIPS = 5  # in an election timeout
 BRIEF_S = 3.0  # more than the time between the answers of two members to one `status`
 COMMIT_SAMPLES = 6  # in that time
+TIMEOUT_CHECK_S = 1.0  # between two comparisons of the election timeout with the round trips
+WARN_AGAIN_S = 600.0  # about an election timeout that is too short
 
 
 class RoleChange(NamedTuple):
@@ -101,6 +104,22 @@ class CommitHistory:
         """Record the present index."""
         self._samples.append(commit)
         self.due_at = now + self._interval_s
+
+
+class TimeoutCheck:
+    """Warns if the election timeout is too short for the round trips."""
+
+    def __init__(self, replica: Replica, ports: EnginePorts, now: float) -> None:
+        self._replica = replica
+        self._ports = ports
+        self.due_at = now  # call `step` with the first tick after this time
+
+    def step(self, now: float) -> None:
+        """Compare them once."""
+        warning = timeout_warning(self._replica, now)
+        self.due_at = now + (WARN_AGAIN_S if warning else TIMEOUT_CHECK_S)
+        if warning:
+            self._ports.event("election-timeout-too-short", {"warning": warning})
 
 
 def replica_status(replica: Replica, now: float) -> dict[str, Any]:

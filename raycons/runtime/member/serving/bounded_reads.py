@@ -75,11 +75,10 @@ class BoundedStalenessReads:
         self._ask_again = False
         self._included: Index = 0  # the last answer that was applied
         self.check_at = 0.0  # when to look for changes since then
+        self.in_use = False  # whether `serve` and `next_deadline` have anything to do
 
-    @property
-    def in_use(self) -> bool:
-        """Whether `serve` and `next_deadline` have anything to do."""
-        return bool(self._waiting) or self._index is not None
+    def _update_use(self) -> None:
+        self.in_use = bool(self._waiting) or self._index is not None
 
     def handle_read(self, client: ClientId, read: Read, now: float) -> None:
         """Answer the read, or let it wait until the state is recent enough."""
@@ -96,6 +95,7 @@ class BoundedStalenessReads:
             self._ports.respond(client, Refused(read.request, RefusalCode.OVERLOADED, 0, text))
         else:
             self._waiting.append(asked)
+            self.in_use = True
             self._request_read_index(now)
 
     def serve(self, now: float) -> None:
@@ -113,6 +113,7 @@ class BoundedStalenessReads:
             asked = self._waiting.popleft()
             self._refuse(asked, self._shortfall(asked.read, now))
         self._ask_again = bool(self._waiting) and self._asked_at is None
+        self._update_use()
 
     def _serve_waiting(self, now: float) -> None:
         waiting, self._waiting = self._waiting, deque()
@@ -153,24 +154,27 @@ class BoundedStalenessReads:
         """The leader answered: `index` includes everything acknowledged before the question."""
         if question == self._question and self._asked_at is not None:
             self._index = index
+            self.in_use = True
 
     def failed(self, question: ReadContext, reason: str, now: float) -> None:
         """No leader answered, so the reads that wait are refused at once."""
         if question == self._question and self._asked_at is not None:
             self._asked_at = self._index = None
             waiting, self._waiting = self._waiting, deque()
+            self.in_use = False
             for asked in waiting:
                 self._refuse(asked, f"{self._shortfall(asked.read, now)}, and {reason}")
 
     def leader_changed(self) -> None:
         """The index of an earlier leader may never be reached, so ask the next one."""
         self._asked_at = self._index = None
-        self._ask_again = bool(self._waiting)
+        self._ask_again = self.in_use = bool(self._waiting)
 
     def disconnected(self, client: ClientId) -> None:
         """The client's connection ended."""
         if self._waiting:
             self._waiting = deque(asked for asked in self._waiting if asked.client != client)
+            self._update_use()
 
     # --- answers ----------------------------------------------------------------------------------
 

@@ -62,19 +62,20 @@ class PendingPolls:
         self._last_ticket = 0
         # by question, for the connections that were lost in this turn: grace period and command
         self._lost: dict[bytes, tuple[int, bytes]] = {}
-        self._deaths: dict[
-            bytes, _PendingRevocation
-        ] = {}  # connections lost earlier, in their grace period
+        # the connections that were lost earlier, and are in their grace period
+        self._deaths: dict[bytes, _PendingRevocation] = {}
+        self.in_use = False  # whether `serve`, `due_revocations` and `next_deadline` have work
 
-    @property
-    def in_use(self) -> bool:
-        """Whether `serve`, `due_revocations` and `next_deadline` have anything to do."""
-        return bool(self._asked or self._lost or self._deaths or self._pacer.waiting)
+    def _update_use(self) -> None:
+        """Every public method that changes these collections ends with this."""
+        self.in_use = bool(self._asked or self._lost or self._deaths or self._pacer.waiting)
 
     def note_alive(self, read: Read) -> None:
         """A client asked a question, possibly again, so it is alive."""
-        self._lost.pop(read.payload, None)
-        self._deaths.pop(read.payload, None)
+        if self._lost or self._deaths:
+            self._lost.pop(read.payload, None)
+            self._deaths.pop(read.payload, None)
+            self._update_use()
 
     def _new_ticket(self) -> Ticket:
         self._last_ticket += 1
@@ -91,6 +92,7 @@ class PendingPolls:
         else:
             self._machine.delay_poll(ticket)
             self._pacer.submit(client, _NewPoll(ticket, read, now), now)
+        self._update_use()
 
     def _refuse_overloaded(self, client: ClientId, read: Read) -> None:
         text = f"its limit is {MAX_WAITING} pending long polls"
@@ -140,6 +142,7 @@ class PendingPolls:
             if death is not None and (died or self.sees_all_questions):
                 grace_us, command = death
                 self._lost[read.payload] = (0 if died else grace_us, command)
+        self._update_use()
 
     def leadership_lost(self, leader: ReplicaId) -> None:
         """Redirect all clients to the new leader, which must know the connected clients."""
@@ -157,6 +160,7 @@ class PendingPolls:
         self._of_client.clear()
         self._lost.clear()
         self._deaths.clear()
+        self._update_use()
 
     def next_deadline(self) -> float:
         """When to call `serve` and `due_revocations`, if no event comes first."""
@@ -167,13 +171,16 @@ class PendingPolls:
     def due_revocations(self, now: float) -> list[bytes]:
         """The commands to propose for clients whose grace period has ended, each returned once."""
         over = [question for question, death in self._deaths.items() if death.due <= now]
-        return [self._deaths.pop(question).command for question in over]
+        commands = [self._deaths.pop(question).command for question in over]
+        self._update_use()
+        return commands
 
     def revocation_refused(self, command: bytes, now: float) -> None:
         """The leader could not accept a command of `due_revocations`, which returns it again
         later.
         """
         self._deaths[command] = _PendingRevocation(now + REFUSED_S, command)
+        self._update_use()
 
     def serve(self, now: float) -> None:
         """Answer the questions that have an answer now, or have waited for the maximum time."""
@@ -189,6 +196,7 @@ class PendingPolls:
                 self._pacer.submit(self._asked[ticket].client, ticket, now)
         if now >= self._pacer.resume_at:
             self._pacer.resume(now)
+        self._update_use()
 
     def _serve_woken(self, now: float) -> None:
         for ticket in self._machine.woken_tickets():

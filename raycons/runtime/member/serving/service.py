@@ -126,6 +126,51 @@ class ClientService:
         """The number of connected clients."""
         return len(self._clients)
 
+    # --- turns ------------------------------------------------------------------------------------
+
+    def step(self, now: float) -> None:
+        """Answer the polls and reads that the applied state can answer."""
+        if self.watches.in_use:
+            self.watches.serve(now)
+        if self.bounded.in_use:
+            self.bounded.serve(now)
+        requests = self._requests
+        if requests.reads:
+            self.serve_reads(now)
+        if now >= self.read_pacer.resume_at:
+            self.read_pacer.resume(now)
+        if requests.reads:
+            self._ports.flush()  # send the leadership check, and prepare the answers meanwhile
+            self.prepare_reads(now)
+
+    def tick(self, now: float) -> None:
+        """Continue the requests that wait for a time, or for a transfer that has failed."""
+        if self.bounded.in_use or now >= self.bounded.check_at:
+            self.bounded.tick(now)
+        replica = self._replica
+        if self._requests.transferring and replica.role == "leader" and not replica.transferee:
+            self._requests.transfers_ended(0)
+        for client, request in self.probes.take_due(now):
+            self.answer_probe(client, request)
+
+    def next_deadline(self) -> float:
+        """When a request needs a turn, if no event comes first."""
+        return min(
+            self.probes.due_at,
+            self.read_pacer.resume_at,
+            self.command_pacer.held.resume_at,
+            self.bounded.check_at,
+            self.bounded.next_deadline() if self.bounded.in_use else NEVER,
+            self.watches.next_deadline() if self.watches.in_use else NEVER,
+        )
+
+    def needs_entries(self) -> bool:
+        """Whether clients wait here for committed entries, as they do at any leader."""
+        requests = self._requests
+        return self._replica.role == "leader" or bool(
+            requests.commands or requests.reads or self.bounded.in_use
+        )
+
     # --- connections ------------------------------------------------------------------------------
 
     def connected(self, client: ClientId) -> None:
