@@ -70,10 +70,9 @@ from raycons.runtime.member.ports import EnginePorts
 from raycons.runtime.member.protocol import CopyReport, Propose, Submit
 from raycons.runtime.member.protocols import ANSWERS, PROTOCOLS, MakeReplica
 from raycons.runtime.member.serving.applier import BACKLOG_BYTES, Applier, OutdatedRelease
-from raycons.runtime.member.serving.due_commands import DueCommands
 from raycons.runtime.member.serving.gathering import SMALL_BYTES
 from raycons.runtime.member.serving.peer_copies import PeerCopies
-from raycons.runtime.member.serving.proposals import Proposals
+from raycons.runtime.member.serving.proposals import DueCommands, Proposals
 from raycons.runtime.member.serving.requests import PendingRequests
 from raycons.runtime.member.serving.separate_roles import (
     PeersAsClients,

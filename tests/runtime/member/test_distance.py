@@ -14,7 +14,7 @@ from raycons.lab.experiments.spec import experiment_spec
 from raycons.lab.experiments.workload import Workload
 from raycons.runtime.cluster.supervision.creation import initial_configuration
 from raycons.runtime.member.serving.applier import MACHINE
-from raycons.runtime.member.serving.due_commands import DUE_INTERVAL_S
+from raycons.runtime.member.serving.proposals import DUE_INTERVAL_S
 
 pytestmark = pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 

@@ -1,8 +1,7 @@
 """How a member serves its clients.
 
 service          handles their requests
-proposals        decides when to propose their commands
-due_commands     proposes the state machine's own commands, such as expiries
+proposals        decides when to propose their commands, and those that the state machine has due
 command_pacing   backpressure for commands that touch large values
 gathering        packs small commands into one entry
 linger           decides when a busy leader waits for more commands
