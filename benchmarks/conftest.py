@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import os
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from statistics import median
@@ -24,7 +25,7 @@ FORMS = {
     "caspaxos": Shape(protocol="caspaxos"),
     "actor-calls": Shape(transport="actor"),  # Raft
 }
-MIN_ROUNDS = 3
+MIN_ROUNDS = 3  # fewer than the default of --benchmark-min-rounds, because a round takes seconds
 
 # Returns the seconds to report, and further figures for the JSON. None is an unknown figure.
 Round = Callable[[], Coroutine[Any, Any, tuple[float, dict[str, float | None]]]]
@@ -99,14 +100,28 @@ def cluster(request: pytest.FixtureRequest, runner: asyncio.Runner) -> Iterator[
     runner.run(stack.aclose())
 
 
+def min_rounds(config: pytest.Config) -> int:
+    """The value of --benchmark-min-rounds if the user has passed it, or else `MIN_ROUNDS`."""
+    option = "--benchmark-min-rounds"
+    added = *config.getini("addopts"), *os.environ.get("PYTEST_ADDOPTS", "").split()
+    is_passed = any(
+        str(word).startswith(option) for word in (*config.invocation_params.args, *added)
+    )
+    return int(config.getoption(option)) if is_passed else MIN_ROUNDS
+
+
 @pytest.fixture
-def measure(benchmark: BenchmarkFixture, runner: asyncio.Runner) -> Callable[[Round, float], None]:
+def measure(
+    benchmark: BenchmarkFixture, runner: asyncio.Runner, pytestconfig: pytest.Config
+) -> Callable[[Round, float], None]:
     """Repeats a round for some seconds, so that a slow host runs fewer, and reports the rounds."""
 
     def repeat(one_round: Round, duration_s: float) -> None:
         deadline = time.monotonic() + duration_s
         rounds = [runner.run(one_round())]
-        while benchmark.enabled and (len(rounds) < MIN_ROUNDS or time.monotonic() < deadline):
+        while benchmark.enabled and (
+            len(rounds) < min_rounds(pytestconfig) or time.monotonic() < deadline
+        ):
             rounds.append(runner.run(one_round()))
         times_s, figures = zip(*rounds, strict=True)
         for name in figures[0]:

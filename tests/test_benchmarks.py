@@ -66,9 +66,11 @@ def test_a_second_run_compares_with_the_first_and_replaces_its_json(clone: Clone
 
 def test_the_table_has_the_throughput_and_the_outage(clone: Clone) -> None:
     cases = "raft and (batching or pause)"
-    clone.pytest(*CLUSTERS, "-k", cases, "--benchmark-json", "results.json")
+    clone.pytest(
+        *CLUSTERS, "-k", cases, "--benchmark-min-rounds=5", "--benchmark-json", "results.json"
+    )
     writes, failover = clone.results().values()
-    assert writes["stats"]["rounds"] >= 3 and failover["stats"]["rounds"] >= 3
+    assert writes["stats"]["rounds"] >= 5 and failover["stats"]["rounds"] >= 5
     rates = [1 / seconds for seconds in writes["stats"]["data"]]
     assert median(rates) == pytest.approx(writes["extra_info"]["operations_per_second"], rel=0.02)
     assert failover["stats"]["median"] * 1e3 >= failover["extra_info"]["detection_ms"] > 0
