@@ -12,7 +12,8 @@ from raycons.errors import BadArgument
 from raycons.lab.bench.harness import job_files
 from raycons.lab.bench.suite.bare_hosts import JOB_CONFIG_VARIABLE
 from raycons.lab.bench.suite.elections.cases import election_case
-from raycons.lab.bench.suite.elections.clusters import ElectionRunner
+from raycons.lab.bench.suite.elections.clusters import measure_elections
+from raycons.lab.bench.suite.loads.clusters import LoadRunner
 from raycons.lab.bench.suite.plan import NotMeasurable, Plan, PlannedCase
 from raycons.lab.bench.suite.records import Result, ResultStore, Round
 from raycons.lab.bench.suite.resuming import open_results, reuse_note
@@ -91,7 +92,7 @@ def test_reused_rounds_are_counted(tmp_path: Path) -> None:
 def test_the_full_profile_kills_no_node_in_a_job(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAY_ADDRESS", "127.0.0.1:9")
     with pytest.raises(NotMeasurable):  # which is no failure
-        asyncio.run(ElectionRunner().measure_elections(election_case("node", trials=1)))
+        asyncio.run(measure_elections(LoadRunner(), election_case("node", trials=1)))
 
 
 def test_an_earlier_jobs_files_are_not_deleted(in_job: InJob) -> None:

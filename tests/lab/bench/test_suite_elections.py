@@ -11,8 +11,9 @@ from raycons.errors import ClusterError
 from raycons.lab.bench.availability.failover import milliseconds
 from raycons.lab.bench.runs import FailoverReport
 from raycons.lab.bench.suite.elections import cases, etcd
-from raycons.lab.bench.suite.elections.clusters import ElectionRunner, summarize_round
+from raycons.lab.bench.suite.elections.clusters import measure_elections, summarize_round
 from raycons.lab.bench.suite.elections.timeline import failover_measurement
+from raycons.lab.bench.suite.loads.clusters import LoadRunner
 
 
 def test_timeouts_are_varied_around_the_usual_ones() -> None:
@@ -62,8 +63,8 @@ def test_a_failover_without_an_answer_after_the_fault_is_none() -> None:
 @pytest.mark.usefixtures("ray_session")
 def test_a_leader_that_stands_still_is_noticed_by_the_timeout() -> None:
     async def measure() -> dict[str, float]:
-        async with ElectionRunner() as elections:
-            measured = await elections.measure_elections(cases.election_case("pause", trials=1))
+        async with LoadRunner() as clusters:
+            measured = await measure_elections(clusters, cases.election_case("pause", trials=1))
         return dict(measured.figures)
 
     figures = asyncio.run(measure())

@@ -14,5 +14,6 @@ clocks             aligns the clocks of hosts
 costs              messages and CPU time per commit
 job_files          keeps the files that a Ray job saves, for download
 store_folders      a temporary folder on the data disk of each node
-client_processes   clients in other processes
+processes          the pool of client processes: forks or Ray actors
+client_processes   many asynchronous clients in forks
 """

@@ -1,45 +1,25 @@
-"""Runs many clients in separate processes, which wait for locks, hold leases or watch keys.
+"""Runs many clients in forks, which wait for locks, hold leases, or watch or read keys.
 
-The processes are forks of one that has imported raycons, and connect without Ray. A hundred of them
-start within seconds; Ray's workers would take minutes.
-
-    start --> each process begins its share of the work --> all ready --> end --> results
+start --> each process begins its share of the work --> all ready --> end --> results
 """
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from multiprocessing import get_context
-from multiprocessing.connection import Connection
-from typing import Any, NamedTuple
-
-import uvloop
+from typing import Any
 
 from raycons.aio import AsyncCluster
-from raycons.errors import BadArgument, ClusterError
+from raycons.errors import BadArgument
 from raycons.lab.bench.harness.collector import collector_paused
+from raycons.lab.bench.harness.processes import ProcessPool
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.cluster.connection import reopen_client
 from raycons.runtime.cluster.member_actors import ClusterSpec
-from raycons.runtime.system.python import safe_spawning
 from raycons.runtime.transport.contract import Address, PeerId
 
 # The work of one process with the given number of clients. The context yields a list, and fills it
 # with the results before it ends. Processes get the function by name, so define it in a module.
 Workload = Callable[[AsyncCluster, int], AbstractAsyncContextManager[list[Any]]]
-
-MAX_CONCURRENT_STARTS = (
-    5  # processes at a time: with more, a busy host misses the deadline for authentication
-)
-EXIT_TIMEOUT_S = 10.0  # for a process to end
-
-
-class _ConnectionInfo(NamedTuple):
-    """The data with which a process connects to the cluster without Ray."""
-
-    cluster_spec: ClusterSpec
-    members: Mapping[PeerId, Address]
-    settings: ClientSettings
 
 
 @asynccontextmanager
@@ -48,63 +28,44 @@ async def client_processes(
 ) -> AsyncIterator[list[Any]]:
     """Run `part` in each process during the context; then the list holds the results of all.
 
-    Raises BadArgument for a cluster without ports, and ClusterError if a process ends early.
+    Raises BadArgument for a cluster without ports, and ClusterError if a process fails.
     """
     if cluster.cluster_spec.settings.transport != "tcp":
         raise BadArgument("processes without Ray connect over TCP: leave out --transport actor")
-    way = _ConnectionInfo(cluster.cluster_spec, cluster.client.members, cluster.client.settings)
-    context = get_context("forkserver")
-    context.set_forkserver_preload([__name__])
-    pipes, running = [], []
+    way = cluster.cluster_spec, cluster.client.members, cluster.client.settings
+    shares = [(part, len(range(number, clients, processes))) for number in range(processes)]
     results: list[Any] = []
-    try:
-        for number in range(processes):
-            share = clients // processes + (number < clients % processes)
-            ours, theirs = context.Pipe()
-            process = context.Process(
-                target=_process_main, args=(theirs, way, part, share), daemon=True
-            )
-            with safe_spawning():
-                process.start()
-            theirs.close()
-            pipes.append(ours)
-            running.append(process)
-            if number >= MAX_CONCURRENT_STARTS:
-                await _receive(pipes[number - MAX_CONCURRENT_STARTS])
-        for pipe in pipes[-MAX_CONCURRENT_STARTS:]:
-            await _receive(pipe)
+    with ProcessPool(_Clients, *way) as pool:
+        pool.use_forks(processes)
+        await pool.connect("begin", shares)
         yield results
-        for pipe in pipes:
-            pipe.send(None)
-        for pipe in pipes:
-            results += await _receive(pipe)
-    finally:
-        for process in running:
-            process.kill()
-        for process in running:
-            await asyncio.to_thread(process.join, EXIT_TIMEOUT_S)
+        for own in await pool.call("end"):
+            results += own
 
 
-async def _receive(pipe: Connection) -> Any:
-    try:
-        return await asyncio.to_thread(pipe.recv)
-    except EOFError:
-        raise ClusterError(
-            "a client process exited: see its output above, or use fewer processes if the host "
-            "lacks memory"
-        ) from None
+class _Clients:
+    """The clients of one process. A workload may hold a task group, so one task runs all of it."""
 
+    def __init__(
+        self, spec: ClusterSpec, members: Mapping[PeerId, Address], settings: ClientSettings
+    ) -> None:
+        self._spec, self._members, self._settings = spec, members, settings
+        self._ended = asyncio.Event()
 
-@collector_paused()
-def _process_main(pipe: Connection, way: _ConnectionInfo, part: Workload, clients: int) -> None:
-    uvloop.run(_run_workload(pipe, way, part, clients))
+    async def begin(self, part: Workload, clients: int) -> None:
+        ready: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
 
+        async def run() -> list[Any]:
+            with collector_paused():
+                client = await reopen_client(self._spec, self._members, self._settings)
+                async with AsyncCluster(self._spec, client) as it, part(it, clients) as results:
+                    ready.set_result(None)
+                    await self._ended.wait()
+            return results
 
-async def _run_workload(
-    pipe: Connection, way: _ConnectionInfo, part: Workload, clients: int
-) -> None:
-    async with AsyncCluster(way.cluster_spec, await reopen_client(*way)) as cluster:
-        async with part(cluster, clients) as results:
-            pipe.send(None)
-            await asyncio.to_thread(pipe.recv)
-        pipe.send(results)
+        self._running = asyncio.create_task(run())
+        await next(asyncio.as_completed((ready, self._running)))
+
+    async def end(self) -> list[Any]:
+        self._ended.set()
+        return await self._running

@@ -10,7 +10,7 @@ from raycons.lab.bench.suite.blocking.cases import BlockingCase
 from raycons.lab.bench.suite.blocking.measuring import BlockingRunner
 from raycons.lab.bench.suite.elections import etcd
 from raycons.lab.bench.suite.elections.cases import ElectionCase, EtcdElectionCase, FailoverCase
-from raycons.lab.bench.suite.elections.clusters import ElectionRunner, measure_trials
+from raycons.lab.bench.suite.elections.clusters import measure_elections, measure_failover
 from raycons.lab.bench.suite.growth import measuring as growth
 from raycons.lab.bench.suite.growth.cases import GrowthCase
 from raycons.lab.bench.suite.loads.cases import LoadCase
@@ -40,12 +40,8 @@ async def measure_rounds(
 @contextlib.asynccontextmanager
 async def measurement_dispatcher() -> AsyncIterator[Measure]:
     """Yields a function that measures any planned case; clusters and peers end with the context."""
-    async with (
-        LoadRunner() as clusters,
-        ElectionRunner() as elections,
-        PeerRunner() as peers,
-        BlockingRunner(clusters, peers) as blocking,
-    ):
+    async with LoadRunner() as clusters, PeerRunner() as peers:
+        blocking = BlockingRunner(clusters, peers)
         previous: object = None  # the round and group of the last case, unless it failed
 
         async def measure(planned: PlannedCase, number: int) -> Measurement:
@@ -63,18 +59,12 @@ async def measurement_dispatcher() -> AsyncIterator[Measure]:
                     return await clusters.measure(planned, number)
                 case GrowthCase():
                     return await growth.measure(planned)
-                case ElectionCase() if planned.load:
-                    cluster = await clusters.cluster_of(planned)
-                    async with clusters.in_background(planned.load) as clients:
-                        return await measure_trials(cluster, planned, clients)
-                case ElectionCase() if planned.dedicated:
-                    return await measure_trials(await clusters.cluster_of(planned), planned)
                 case ElectionCase():
-                    return await elections.measure_elections(planned)
+                    return await measure_elections(clusters, planned)
                 case EtcdElectionCase():
                     return await etcd.measure(planned)
                 case FailoverCase():
-                    return await elections.measure_failover(planned)
+                    return await measure_failover(await clusters.cluster(planned.shape), planned)
                 case WatchCase():
                     return await watches.measure(await clusters.cluster(planned.shape), planned)
                 case MapCase():
@@ -88,4 +78,5 @@ async def measurement_dispatcher() -> AsyncIterator[Measure]:
                 case _:
                     raise TypeError(f"nothing here measures a {type(planned).__name__}")
 
-        yield measure
+        with contextlib.closing(blocking):
+            yield measure

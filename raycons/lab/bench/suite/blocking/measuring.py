@@ -1,13 +1,12 @@
 """Measures blocking processes on the suite's clusters and peers."""
 
 from functools import partial
-from types import TracebackType
-from typing import Self
 
 from raycons.lab.bench.harness.placement import require_single_host
+from raycons.lab.bench.harness.processes import ProcessPool
 from raycons.lab.bench.suite.blocking.callers import PEER_CALLERS, RayconsCaller
 from raycons.lab.bench.suite.blocking.cases import BlockingCase
-from raycons.lab.bench.suite.blocking.processes import CallingProcesses, Load
+from raycons.lab.bench.suite.blocking.processes import CallingProcess, Load, measure_calls
 from raycons.lab.bench.suite.latencies import closed_loop_measurement
 from raycons.lab.bench.suite.loads.clusters import LoadRunner
 from raycons.lab.bench.suite.peers.installed import library_version
@@ -16,34 +15,27 @@ from raycons.lab.bench.suite.runner import Measurement
 
 
 class BlockingRunner:
-    """The calling processes of a suite, which end with the context."""
+    """The calling processes of a suite."""
 
     def __init__(self, clusters: LoadRunner, peers: PeerRunner) -> None:
         self._clusters = clusters
         self._peers = peers
-        self._processes: CallingProcesses | None = None
+        self._pool: ProcessPool | None = None
 
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        if self._processes is not None:
-            self._processes.close()
+    def close(self) -> None:
+        """Kill the processes."""
+        if self._pool is not None:
+            self._pool.close()
 
     async def measure(self, planned: BlockingCase) -> Measurement:
         """Measure a round; raises as `PeerRunner.measure`."""
-        if self._processes is None:
+        if self._pool is None:
             await require_single_host()
-            self._processes = CallingProcesses(await worker_niceness())
-        load = await self._processes.measure(
-            await self._load(planned), planned.processes, planned.warm_up_s, planned.seconds
-        )
-        return closed_loop_measurement(load)
+            self._pool = ProcessPool(CallingProcess, await worker_niceness())
+        load = await self._load(planned)
+        self._pool.use_forks(planned.processes)
+        measured = await measure_calls(self._pool, load, planned.warm_up_s, planned.seconds)
+        return closed_loop_measurement(measured)
 
     async def _load(self, planned: BlockingCase) -> Load:
         work = planned.operation, planned.value_bytes

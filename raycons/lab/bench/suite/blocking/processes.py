@@ -1,26 +1,18 @@
-"""Processes that make blocking calls, to one system after the other.
-
-They are forks of one that has imported raycons, and connect without Ray: see `client_processes`.
-"""
+"""Processes that make blocking calls, to one system after the other."""
 
 import asyncio
 import itertools
 import os
-import signal
 import time
 from array import array
 from collections.abc import Callable
-from multiprocessing import get_context
-from multiprocessing.connection import Connection
-from multiprocessing.process import BaseProcess
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from raycons.errors import ClusterError
-from raycons.lab.bench.harness.client_processes import EXIT_TIMEOUT_S, MAX_CONCURRENT_STARTS
 from raycons.lab.bench.harness.collector import collector_paused
+from raycons.lab.bench.harness.processes import ProcessPool
 from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop_result
 from raycons.lab.bench.suite.blocking.callers import Caller
-from raycons.runtime.system.python import safe_spawning
 
 KEYS = 100  # of each process
 PATIENCE_S = 60.0  # for a process to connect, or to end its last call
@@ -37,91 +29,43 @@ class Load(NamedTuple):
     measured_until: float = 0.0
 
 
-class CallingProcesses:
-    """As many processes as the largest load has needed."""
+async def measure_calls(
+    pool: ProcessPool, load: Load, warm_up_s: float, seconds: float
+) -> ClosedLoopResult:
+    """Measure a closed loop in each `CallingProcess` of the pool; raises ClusterError."""
+    try:
+        await pool.connect("run", [(load,)] * len(pool.in_use), PATIENCE_S)
+        begin = time.monotonic() + warm_up_s
+        async with asyncio.timeout(warm_up_s + seconds + PATIENCE_S):
+            timelines = await pool.call("run", load._replace(measured_until=begin + seconds))
+    except BaseException as error:
+        pool.close()  # the next round must not read their answers
+        if type(error) is TimeoutError:
+            message = f"a call took more than {PATIENCE_S:.0f} s; use fewer processes"
+            raise ClusterError(message) from None
+        raise
+    return closed_loop_result(timelines, begin, begin + seconds)
+
+
+class CallingProcess:
+    """The connections and keys of one process."""
 
     def __init__(self, niceness: int) -> None:
-        self._niceness = niceness
-        self._running: list[tuple[BaseProcess, Connection]] = []
+        os.nice(niceness)
+        self._callers: dict[str, Caller] = {}
+        self._written: set[tuple[str, int]] = set()
+        self._keys = [f"blocking-{os.getpid()}-{number}" for number in range(KEYS)]
 
-    async def measure(
-        self, load: Load, count: int, warm_up_s: float, seconds: float
-    ) -> ClosedLoopResult:
-        """Measure a closed loop with `count` processes; raises ClusterError."""
-        try:
-            self._start(count)
-            pipes = [pipe for _, pipe in self._running[:count]]
-            for first in range(0, count, MAX_CONCURRENT_STARTS):
-                await asyncio.to_thread(_run, pipes[first : first + MAX_CONCURRENT_STARTS], load)
-            begin = time.monotonic() + warm_up_s
-            load = load._replace(measured_until=begin + seconds)
-            timelines = await asyncio.to_thread(_run, pipes, load)
-            return closed_loop_result(timelines, begin, load.measured_until)
-        except BaseException:
-            self.close()  # the next round must not read their answers
-            raise
-
-    def close(self) -> None:
-        """End the processes."""
-        running, self._running = self._running, []
-        for process, _ in running:
-            process.kill()
-        for process, _ in running:
-            process.join(EXIT_TIMEOUT_S)
-
-    def _start(self, count: int) -> None:
-        context = get_context("forkserver")
-        context.set_forkserver_preload([__name__])
-        for _ in range(len(self._running), count):
-            ours, theirs = context.Pipe()
-            process = context.Process(target=_serve, args=(theirs, self._niceness), daemon=True)
-            with safe_spawning():
-                process.start()
-            theirs.close()
-            self._running.append((process, ours))
-
-
-def _run(pipes: list[Connection], load: Load) -> list[Any]:
-    deadline = max(time.monotonic(), load.measured_until) + PATIENCE_S
-    answers = []
-    try:
-        for pipe in pipes:
-            pipe.send(load)
-        for pipe in pipes:
-            if not pipe.poll(deadline - time.monotonic()):
-                raise ClusterError(f"a call took more than {PATIENCE_S:.0f} s; use fewer processes")
-            answers.append(pipe.recv())
-    except EOFError, OSError:
-        raise ClusterError(
-            "a calling process died: use fewer processes if the host lacks memory"
-        ) from None
-    if failures := [answer for answer in answers if isinstance(answer, str)]:
-        raise ClusterError(f"a call failed: {failures[0]}")
-    return answers
-
-
-def _serve(pipe: Connection, niceness: int) -> None:
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent ends this process
-    os.nice(niceness)
-    callers: dict[str, Caller] = {}
-    written: set[tuple[str, int]] = set()
-    keys = [f"blocking-{os.getpid()}-{number}" for number in range(KEYS)]
-    while True:
-        try:
-            load: Load = pipe.recv()
-        except EOFError:
-            return
-        try:
-            if load.system not in callers:
-                callers[load.system] = load.connect()
-            caller, value = callers[load.system], os.urandom(load.value_bytes)
-            if load.operation == "read" and (load.system, load.value_bytes) not in written:
-                for key in keys:
-                    caller.write(key, value)
-                written.add((load.system, load.value_bytes))
-            pipe.send(_closed_loop(_operation(caller, load.operation, keys, value), keys, load))
-        except Exception as error:  # noqa: BLE001 - the parent reports it
-            pipe.send(f"{type(error).__name__}: {error}")
+    def run(self, load: Load) -> array[float]:
+        """Make calls until the load ends; returns the times of the start and of each answer."""
+        if load.system not in self._callers:
+            self._callers[load.system] = load.connect()
+        caller, keys, value = self._callers[load.system], self._keys, os.urandom(load.value_bytes)
+        if load.operation == "read" and (load.system, load.value_bytes) not in self._written:
+            for key in keys:
+                caller.write(key, value)
+            self._written.add((load.system, load.value_bytes))
+        return _closed_loop(_operation(caller, load.operation, keys, value), keys, load)
 
 
 def _operation(caller: Caller, name: str, keys: list[str], value: bytes) -> Callable[[str], object]:

@@ -5,14 +5,11 @@ runs only for a round, because its elections would disturb other measurements.
 """
 
 import asyncio
-import contextlib
 import os
 from collections.abc import Mapping
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from multiprocessing import get_context
-from types import TracebackType
-from typing import Self
 
 import msgspec
 import numpy as np
@@ -22,17 +19,16 @@ from raycons.errors import ChangeInProgress
 from raycons.lab.bench.availability.failover import Milliseconds, Trial, milliseconds, run_trials
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.bench.availability.node_failures import lose_nodes
-from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.runs import FailoverReport, phase_durations, write_operation
 from raycons.lab.bench.suite.elections.cases import ElectionCase, FailoverCase
 from raycons.lab.bench.suite.elections.timeline import CLIENTS, record_acknowledgements
 from raycons.lab.bench.suite.leaders import place_leader
+from raycons.lab.bench.suite.loads.clusters import LoadRunner
 from raycons.lab.bench.suite.loads.processes import ClientProcessPool
 from raycons.lab.bench.suite.nodes import node_use, probe_all
 from raycons.lab.bench.suite.plan import NotMeasurable
 from raycons.lab.bench.suite.runner import Measurement
-from raycons.lab.bench.suite.setups import Setup
 from raycons.runtime.cluster.status import ClusterStatus
 from raycons.runtime.system.python import safe_spawning
 
@@ -41,49 +37,30 @@ VALUE_BYTES = 64
 PROBE_S = 0.5
 
 
-class ElectionRunner:
-    """The clusters for these cases, in the Ray that this process has joined."""
+async def measure_elections(clusters: LoadRunner, planned: ElectionCase) -> Measurement:
+    """Measure a round of trials.
 
-    def __init__(self) -> None:
-        self._running = contextlib.AsyncExitStack()
-        self._clusters: dict[Shape, AsyncCluster] = {}
+    Raises ClusterError if service did not return, or if the fault is not possible.
+    """
+    if planned.fault == "node":
+        return summarize_round(await _lose_nodes(planned))
+    cluster = await clusters.cluster_of(planned)
+    if planned.load is None:
+        return await _measure_trials(cluster, planned)
+    async with clusters.in_background(planned.load) as clients:
+        return await _measure_trials(cluster, planned, clients)
 
-    async def __aenter__(self) -> Self:
-        return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        await self._running.__aexit__(kind, error, traceback)
-
-    async def measure_elections(self, planned: ElectionCase) -> Measurement:
-        """Measure a round of trials.
-
-        Raises ClusterError if service did not return, or if the fault is not possible.
-        """
-        if planned.fault == "node":
-            return summarize_round(await _lose_nodes(planned))
-        return await measure_trials(await self._cluster(planned.shape), planned)
-
-    async def measure_failover(self, planned: FailoverCase) -> Measurement:
-        """Measure one failover."""
-        cluster = await self._cluster(planned.shape)
-        async with open_connections(cluster, CLIENTS) as handles:
-            writes = [write_operation(each, VALUE_BYTES) for each in handles]
-            return await record_acknowledgements(
-                lambda client: writes[client](client),
-                LeaderFaultInjector(cluster, planned.fault, planned.shape.replicas),
-                before_s=planned.before_s,
-                after_s=planned.after_s,
-            )
-
-    async def _cluster(self, shape: Shape) -> AsyncCluster:
-        if shape not in self._clusters:
-            self._clusters[shape] = await self._running.enter_async_context(Setup(shape).start())
-        return self._clusters[shape]
+async def measure_failover(cluster: AsyncCluster, planned: FailoverCase) -> Measurement:
+    """Measure one failover."""
+    async with open_connections(cluster, CLIENTS) as handles:
+        writes = [write_operation(each, VALUE_BYTES) for each in handles]
+        return await record_acknowledgements(
+            lambda client: writes[client](client),
+            LeaderFaultInjector(cluster, planned.fault, planned.shape.replicas),
+            before_s=planned.before_s,
+            after_s=planned.after_s,
+        )
 
 
 class _PlacedLeaderFaults(LeaderFaultInjector):
@@ -100,7 +77,7 @@ class _PlacedLeaderFaults(LeaderFaultInjector):
         return await super().wait_until_ready()
 
 
-async def measure_trials(
+async def _measure_trials(
     cluster: AsyncCluster, planned: ElectionCase, clients: ClientProcessPool | None = None
 ) -> Measurement:
     """Measure a round of trials on this cluster, while `clients` run the case's load."""

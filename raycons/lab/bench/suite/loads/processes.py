@@ -8,10 +8,9 @@ import contextlib
 import itertools
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
-from typing import Any, NamedTuple, Self
+from typing import NamedTuple, Self
 
 import numpy as np
-import ray
 from msgspec.structs import replace
 
 from raycons import aio
@@ -20,6 +19,7 @@ from raycons.config import MIB
 from raycons.errors import ClusterError, RayconsError
 from raycons.lab.bench.harness.connections import open_connections, open_located
 from raycons.lab.bench.harness.hosts import wait_for_hosts
+from raycons.lab.bench.harness.processes import ProcessPool
 from raycons.lab.bench.harness.workload import (
     MAX_IN_FLIGHT,
     OVERLOAD_ERRORS,
@@ -42,7 +42,6 @@ from raycons.lab.bench.suite.nodes import probe_all
 from raycons.lab.bench.suite.probes import Probe
 from raycons.lab.bench.suite.records import NO_LOCATION, OPERATION, Operations
 from raycons.lab.bench.suite.survey import NodeSurvey
-from raycons.lab.chaos.agents import pinned_to
 from raycons.lab.variants.links import Links, one_way_delays
 
 MAX_IN_FLIGHT_BYTES = 256 * MIB
@@ -211,65 +210,58 @@ class ClientProcess:
 
 
 class ClientProcessPool:
-    """The client processes of one cluster, which start when a load first needs them."""
+    """Spreads the loads of one cluster over a `ProcessPool`."""
 
     def __init__(self, cluster: AsyncCluster, survey: NodeSurvey) -> None:
         self._cluster = cluster
         self._survey = survey
         self._local = ClientProcess(cluster)
-        self._started: dict[tuple[int, str], Any] = {}  # actors by number and node
-        self._actors: list[Any] = []  # of the current load; empty: it runs in this process
+        self._pool = ProcessPool(ClientProcess, cluster.name)
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._kill_actors()
+        self._pool.close()
 
     @contextlib.asynccontextmanager
     async def connected(self, planned: LoadCase, seed: int) -> AsyncIterator[None]:
         """Connect the clients of a load. The other methods work within this context."""
-        self._actors = [self._actor(*place) for place in enumerate(await self._nodes(planned))]
-        count = len(self._actors) or 1
+        if nodes := await self._nodes(planned):
+            self._pool.use_actors(nodes)
+        else:
+            self._pool.use_this_process(self._local)
+        count = len(self._pool.in_use)
         try:
             shares = [(planned, n, count, seed * count + n) for n in range(count)]
-            await self._call("prepare", shares)
+            await self._pool.call_each("prepare", shares)
             yield
-            await self._call("close")
+            await self._pool.call("close")
         except BaseException:
-            self._kill_actors()  # one may be dead, and the others may still be sending
+            self._pool.close()  # one may be dead, and the others may still be sending
             await self._local.close()
             raise
 
     async def probe(self) -> list[Probe]:
         """Probe the members and the client processes."""
-        return await probe_all(self._cluster.name, self._actors)
+        return await probe_all(self._cluster.name, self._pool.actors)
 
     async def closed_loop(self) -> list[Measured[ClosedLoopResult]]:
         """Run the clients in all processes at the same time; returns the result of each."""
-        return await self._call("closed_loop")
+        return await self._pool.call("closed_loop")
 
     async def open_loop(self, rate: float, seconds: float) -> list[Measured[OpenLoopResult]]:
         """Offer this rate in total. The schedules are staggered, or they would form bursts."""
-        count = len(self._actors) or 1
-        shares = [(rate, seconds, n / rate) for n in range(count)]
-        return await self._call("open_loop", shares)
+        shares = [(rate, seconds, n / rate) for n in range(len(self._pool.in_use))]
+        return await self._pool.call_each("open_loop", shares)
 
     async def drain(self) -> None:
         """Wait until the cluster has worked off its backlog. Raises if it is down instead."""
-        await self._call("drain")
+        await self._pool.call("drain")
 
     async def run_in_background(self) -> None:
         """Keep the clients running until the end of the context."""
-        await self._call("run_in_background")
-
-    async def _call(self, name: str, arguments: Sequence[tuple[Any, ...]] = ()) -> list[Any]:
-        methods = [getattr(it, name).remote for it in self._actors] or [getattr(self._local, name)]
-        calls = zip(methods, arguments or [()] * len(methods), strict=True)
-        try:
-            return list(await asyncio.gather(*(method(*own) for method, own in calls)))
-        except ray.exceptions.RayTaskError as error:
-            raise error.cause from None
+        await self._pool.call("run_in_background")
 
     async def _nodes(self, planned: LoadCase) -> list[str]:
         """The node of each actor; empty if the clients run in this process."""
@@ -285,13 +277,3 @@ class ClientProcessPool:
         nodes = await self._survey.probes(eligible[: planned.processes or MAX_PROCESSES]) or [here]
         chosen = [one.node for one in client_nodes(nodes, members, count)]
         return [] if planned.processes is None and chosen == [here.node] else chosen
-
-    def _actor(self, number: int, node: str) -> Any:
-        if (number, node) not in self._started:
-            kind: Any = ray.remote(ClientProcess)
-            self._started[number, node] = kind.options(**pinned_to(node)).remote(self._cluster.name)
-        return self._started[number, node]
-
-    def _kill_actors(self) -> None:
-        while self._started:
-            ray.kill(self._started.popitem()[1])
