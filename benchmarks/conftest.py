@@ -4,10 +4,7 @@ import asyncio
 import contextlib
 import itertools
 import os
-import time
-from collections.abc import Callable, Coroutine, Iterator
-from statistics import median
-from typing import Any
+from collections.abc import Callable, Iterator
 
 import pytest
 import uvloop
@@ -17,6 +14,7 @@ from pytest_benchmark.utils import get_tag
 from raycons import Roles
 from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.arena import Shape, private_ray, throwaway_cluster
+from raycons.lab.bench.runs import OneRound, run_case
 
 FORMS = {
     "raft": Shape(),
@@ -26,9 +24,6 @@ FORMS = {
     "actor-calls": Shape(transport="actor"),  # Raft
 }
 MIN_ROUNDS = 3  # fewer than the default of --benchmark-min-rounds, because a round takes seconds
-
-# Returns the seconds to report, and further figures for the JSON. None is an unknown figure.
-Round = Callable[[], Coroutine[Any, Any, tuple[float, dict[str, float | None]]]]
 
 
 class ReportedTime:
@@ -113,21 +108,18 @@ def min_rounds(config: pytest.Config) -> int:
 @pytest.fixture
 def measure(
     benchmark: BenchmarkFixture, runner: asyncio.Runner, pytestconfig: pytest.Config
-) -> Callable[[Round, float], None]:
-    """Repeats a round for some seconds, so that a slow host runs fewer, and reports the rounds."""
+) -> Callable[[OneRound, float], None]:
+    """Repeats a round for some seconds, so that a slow host runs fewer, and reports the rounds.
 
-    def repeat(one_round: Round, duration_s: float) -> None:
-        deadline = time.monotonic() + duration_s
-        rounds = [runner.run(one_round())]
-        while benchmark.enabled and (
-            len(rounds) < min_rounds(pytestconfig) or time.monotonic() < deadline
-        ):
-            rounds.append(runner.run(one_round()))
-        times_s, figures = zip(*rounds, strict=True)
-        for name in figures[0]:
-            if known := [each[name] for each in figures if each[name] is not None]:
-                benchmark.extra_info[name] = median(known)
-        replay = itertools.cycle(times_s)
-        benchmark.pedantic(lambda: TIMER.advance(next(replay)), rounds=len(rounds))
+    The table shows the figure `reported_s`. The JSON has the medians of the others.
+    """
+
+    def repeat(one_round: OneRound, duration_s: float) -> None:
+        rounds, seconds = (min_rounds(pytestconfig), duration_s) if benchmark.enabled else (1, 0)
+        result = runner.run(run_case(one_round, rounds, min_seconds=seconds))
+        names = {name: None for each in result.rounds for name in each.figures}
+        benchmark.extra_info.update({it: result.value(it) for it in names if it != "reported_s"})
+        replay = itertools.cycle(result.values("reported_s"))
+        benchmark.pedantic(lambda: TIMER.advance(next(replay)), rounds=len(result.rounds))
 
     return repeat

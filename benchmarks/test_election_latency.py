@@ -11,10 +11,10 @@ import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
 from raycons.aio import AsyncCluster
+from raycons.lab.bench.availability.failover import PHASES, failover_trials
 from raycons.lab.bench.availability.faults import FaultKind
-from raycons.lab.bench.runs import failover_report
+from raycons.lab.bench.runs import Figures
 
-PHASES = ("detection_ms", "election_ms", "first_commit_ms")
 DURATION_S = 6
 
 
@@ -27,10 +27,10 @@ def test_failover(
 ) -> None:
     """A client starts a write every millisecond. All members serve again before the next round."""
 
-    async def one_fault() -> tuple[float, dict[str, float | None]]:
-        report = await failover_report(cluster, fault=fault, count=1)
-        phases = {name: getattr(report, name) for name in PHASES}
-        return report.failover_ms.p50 / 1e3, {name: it and it.p50 for name, it in phases.items()}
+    async def one_fault() -> Figures:
+        found = (await (await failover_trials(cluster, fault))(1)).figures
+        phases = {name: found[name] for name in PHASES if name in found}
+        return {"reported_s": found["p50_ms"] / 1e3, **phases}
 
     benchmark.group = f"{fault}: from the fault to the next acknowledged write"
     measure(one_fault, DURATION_S)

@@ -11,7 +11,8 @@ import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
 from raycons.aio import AsyncCluster
-from raycons.lab.bench.runs import write_report
+from raycons.lab.bench.keys.loads import write_round
+from raycons.lab.bench.runs import Figures
 
 # Clients, and their connections. Clients that share a connection batch their writes.
 LOADS = {"1-client": (1, 1), "64-independent": (64, 64), "64-batching": (64, 1)}
@@ -26,11 +27,12 @@ def test_writes(
     """Each round begins with a warm-up."""
     clients, connections = LOADS[load]
 
-    async def one_second() -> tuple[float, dict[str, float | None]]:
-        report = await write_report(
+    async def one_second() -> Figures:
+        found = await write_round(
             cluster, clients=clients, connections=connections, seconds=1, value_bytes=64
         )
-        return report.seconds / report.operations, {name: getattr(report, name) for name in FIGURES}
+        figures = {name: found[name] for name in FIGURES if name in found}
+        return {"reported_s": found["seconds"] / found["operations"], **figures}
 
     benchmark.group = f"{load}: time per write; OPS is writes per second"
     measure(one_second, DURATION_S)

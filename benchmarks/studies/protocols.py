@@ -24,13 +24,13 @@ import uvloop
 from raycons.aio import AsyncCluster
 from raycons.config import Roles
 from raycons.features.etcd.schema import message_class
+from raycons.lab.bench.availability.failover import failover_report
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.harness.costs import costs_per_commit, read_usage
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.harness.workload import Operation, closed_loop
-from raycons.lab.bench.keys.reading import KEYS
-from raycons.lab.bench.runs import failover_report, write_operation
+from raycons.lab.bench.keys.loads import KEYS, write_operation
 from raycons.lab.bench.suite.elections.cases import COMPARED_FAULTS
 from raycons.lab.bench.suite.elections.etcd import measure_trial
 from raycons.lab.bench.suite.elections.hosts import remote_cluster
@@ -113,7 +113,8 @@ async def raycons_round(hosts: LocalHosts, name: str) -> Rows:
     async with remote_cluster(hosts, SHAPES[name]) as cluster:
         figures = await raycons_loads(cluster)
         for fault in COMPARED_FAULTS:
-            figures[fault] = (await failover_report(cluster, fault=fault, count=1)).failover_ms.p50
+            report = await failover_report(cluster, fault=fault, trials=1)
+            figures[fault] = report["failover_ms"].p50
     return {name: figures}
 
 

@@ -20,7 +20,7 @@ from raycons.lab.bench.harness.arena import Shape, private_ray, throwaway_cluste
 from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.harness.costs import costs_per_commit, read_usage
 from raycons.lab.bench.harness.workload import closed_loop
-from raycons.lab.bench.runs import write_operation
+from raycons.lab.bench.keys.loads import write_operation
 
 CLIENTS = 64
 SECONDS = 1.5

@@ -37,8 +37,8 @@ from raycons.lab.bench.harness.connections import open_connections, open_session
 from raycons.lab.bench.harness.costs import costs_per_commit, read_usage
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.harness.workload import ClosedLoopResult, Operation, closed_loop
-from raycons.lab.bench.keys.reading import KEYS, WARM_UP_S
-from raycons.lab.bench.runs import Spread, spread, write_operation
+from raycons.lab.bench.keys.loads import KEYS, WARM_UP_S, write_operation
+from raycons.lab.bench.suite.records import Spread, spread
 from raycons.lab.chaos.faults import wait_until_healthy
 from raycons.runtime.cluster.ray_connection.isolation import isolated
 

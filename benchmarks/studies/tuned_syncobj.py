@@ -19,7 +19,7 @@ from raycons.lab.bench.availability.failover import SETTLE_S, RecoveryTimer, Wri
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop_result
-from raycons.lab.bench.keys.reading import KEYS, WARM_UP_S
+from raycons.lab.bench.keys.loads import KEYS, WARM_UP_S
 from raycons.lab.bench.suite.peers import syncobj
 from raycons.lab.bench.suite.peers.processes import ProcessGroup
 from raycons.lab.bench.suite.peers.syncobj import Settings

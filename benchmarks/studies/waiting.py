@@ -29,7 +29,7 @@ from benchmarks.studies.state_machine import (
     run_parts,
 )
 from raycons.lab.bench.harness.connections import open_connections
-from raycons.lab.bench.runs import spread
+from raycons.lab.bench.suite.records import spread
 
 WORKERS, WAITERS, TIMERS, STEP = 100, 1000, 100_000, 2000
 SAMPLES = 200

@@ -5,8 +5,7 @@ import io
 from rich.console import Console
 
 from raycons.cli.bench.peers import PeerReport, render_comparison, rows
-from raycons.lab.bench.runs import Spread
-from raycons.lab.bench.suite.records import Case, Result, Round
+from raycons.lab.bench.suite.records import Case, Result, Round, Spread
 
 
 def result(

@@ -15,9 +15,8 @@ from typing import Any
 import pytest
 
 from benchmarks.studies import protocols as study
-from raycons.lab.bench.runs import Spread
 from raycons.lab.bench.suite.profiles import plan_of
-from raycons.lab.bench.work.queues import QueueReport
+from raycons.lab.bench.suite.records import Spread
 from raycons.lab.simulation import scenario
 from raycons.lab.simulation.lock_scenario import SHARE_OF_SEEDS as SHARING_SEEDS
 from raycons.lab.simulation.processes import read_levels
@@ -25,6 +24,7 @@ from raycons.selftest.simulation.caspaxos.scenario import draw_register_scenario
 from tests.deploy import commands
 from tools.figures import readme
 from tools.figures.benches import ROOT, etcd_version
+from tools.figures.cells import Report
 from tools.figures.pages import has_table, page_of, read_table, table_text, with_table
 from tools.figures.tables import TABLES
 
@@ -82,9 +82,7 @@ def test_make_figures_replaces_a_table_and_nothing_else() -> None:
     def bench(kind: Any, arguments: str, turn: int = 1) -> Any:
         commands.check(f"raycons bench {arguments}")
         rate = Spread(12_345, 9_876, 13_000)
-        return QueueReport(
-            items_per_second=rate, workers=8, batch=1, items=1, value_bytes=1, rounds=3
-        )
+        return Report(items_per_second=rate, batch=1)
 
     page = "a\n<!-- figures: queues -->\n<!-- end -->\n<!-- figures: maps -->\nb\n<!-- end -->"
     written = with_table(page, "queues", table_text("queues", bench, "today"))

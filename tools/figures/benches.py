@@ -1,6 +1,7 @@
 """Runs `raycons bench`, and keeps each report, so that an interrupted measurement goes on."""
 
 import datetime
+import json
 import platform
 import re
 import shutil
@@ -14,7 +15,7 @@ import msgspec
 
 from raycons.lab.bench.suite.peers.etcd import ETCD
 from raycons.lab.bench.suite.plan import NotInstalled
-from tools.figures.cells import command
+from tools.figures.cells import Report, command
 
 ROOT = Path(__file__).parents[2]
 MEASURED = ("raycons", "benchmarks")  # the folders that the figures depend on
@@ -50,6 +51,8 @@ class Benches:
             file.write_bytes(done.stdout)
         if kind is str:
             return cast(T, file.read_text())
+        if kind is Report:
+            return cast(T, json.loads(file.read_bytes(), object_hook=lambda it: Report(**it)))
         return msgspec.json.decode(file.read_bytes(), type=kind)
 
     def forget(self) -> None:

@@ -2,11 +2,13 @@
 
 import re
 from collections.abc import Iterator, Sequence
+from types import SimpleNamespace
 from typing import Protocol
 
-from raycons.lab.bench.runs import Spread
+from raycons.lab.bench.suite.records import Spread
 
 Rows = Iterator[Sequence[str]]
+Report = SimpleNamespace  # the JSON of a command, with its fields as attributes
 
 
 class Bench(Protocol):

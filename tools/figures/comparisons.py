@@ -7,10 +7,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from raycons.cli.bench.peers import PeerReport, Row
-from raycons.lab.bench.availability.figure_16 import ElectionsReport
-from raycons.lab.bench.runs import Spread, spread
 from raycons.lab.bench.suite.elections.cases import COMPARED_FAULTS
-from tools.figures.cells import Bench, Rows, median, number, printed, ranged, rounded
+from raycons.lab.bench.suite.records import Spread, spread
+from tools.figures.cells import Bench, Report, Rows, median, number, printed, ranged, rounded
 
 PROCESSES = "compare --peers redis,etcd --processes 1,16,64 --seconds 1 --rounds 3"
 WRITES = "compare --peers etcd --clients 1,256 --seconds 1 --rounds 3"
@@ -154,8 +153,8 @@ def elections(bench: Bench) -> Rows:
     """Simulated elections, and those of the Raft paper."""
     words = {"min_ms": "always over", "p50_ms": "median", "mean_ms": "mean", "max_ms": "worst"}
     yield "timeouts, ms", "pre-vote", "median", "mean", "p99", "worst", "Raft paper"
-    for it in bench(ElectionsReport, "elections").series:
-        paper = ", ".join(f"{words[name]} {ms:,.0f}" for name, ms in it.published.items())
+    for it in bench(Report, "elections").series:
+        paper = ", ".join(f"{words[name]} {ms:,.0f}" for name, ms in vars(it.published).items())
         for switch, times, said in (
             ("off", it.without_pre_vote, paper),
             ("on", it.with_pre_vote, ""),

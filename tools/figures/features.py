@@ -4,13 +4,8 @@ import msgspec
 
 from benchmarks.studies.state_machine import Row
 from raycons.lab.bench.availability.partition import CapReport
-from raycons.lab.bench.databases.transfers import TransferReport
-from raycons.lab.bench.files.measuring import FilesReport
-from raycons.lab.bench.runs import spread
-from raycons.lab.bench.work.actors import ActorReport
-from raycons.lab.bench.work.maps import MapReport
-from raycons.lab.bench.work.queues import QueueReport
-from tools.figures.cells import Bench, Rows, command, median, printed, ranged
+from raycons.lab.bench.suite.records import spread
+from tools.figures.cells import Bench, Report, Rows, command, median, printed, ranged
 
 TURNS = (1, 2, 3)  # for commands that have no rounds of their own
 
@@ -24,7 +19,7 @@ def maps(bench: Bench) -> Rows:
         "1,000 of 20 ms": "map --units 1000 --unit-ms 20 --rounds 3",
         "50,000 rows of 1.5 KB": "map --units 50000 --result-bytes 1536 --rounds 3",
     }.items():
-        it = bench(MapReport, arguments)
+        it = bench(Report, arguments)
         growth = f"{median(it.program_growth_mib)} and {median(it.coordinator_growth_mib)}"
         storing = median(it.read_back_s), median(it.units_per_key)
         yield units, median(it.units_per_second), ranged(it.ratio), *storing, growth
@@ -55,7 +50,7 @@ def _study(printed: str) -> Rows:
 
 def actors(bench: Bench) -> Rows:
     """Durable actors."""
-    it = bench(ActorReport, "actor")
+    it = bench(Report, "actor")
     yield "actors", "durable", "plain", "ratio"
     for what, durable, plain, ratio in (
         ("a single call, ms", it.durable_p50_ms, it.plain_p50_ms, it.latency_ratio),
@@ -74,14 +69,14 @@ def queues(bench: Bench) -> Rows:
     """Queues."""
     yield "taken at once", "items per second", "command"
     for arguments in ("queue --items 10000 --rounds 3", "queue --batch 1 --items 2000 --rounds 3"):
-        it = bench(QueueReport, arguments)
+        it = bench(Report, arguments)
         yield str(it.batch), ranged(it.items_per_second), command(arguments)
 
 
 def transactions(bench: Bench) -> Rows:
     """Transactions over databases."""
     yield "clients", "with raycons, ms", "plain, ms", "times plain", "plain with one `put`"
-    for it in bench(TransferReport, "transactions --rounds 20").transfers:
+    for it in bench(Report, "transactions --rounds 20").transfers:
         times = median(it.raycons_p50_ms), median(it.plain_p50_ms)
         yield str(it.clients), *times, ranged(it.p50_ratio), ranged(it.with_put_ratio)
 
@@ -102,7 +97,7 @@ def files(bench: Bench) -> Rows:
     memory = "largest worker, MB", "program, MB"
     yield "job", "system", "time, s", "times `map_batches`", *memory, "stored per shard, bytes"
     job = "1,000,000 vectors, in a folder"
-    for it in bench(FilesReport, "map --job files --rounds 3").contenders:
+    for it in bench(Report, "map --job files --rounds 3").contenders:
         sizes = map(median, (it.worker_mb, it.program_mb, it.bytes_per_shard))
         yield job, it.name, median(it.seconds), ranged(it.ratio), *sizes
 

@@ -1,8 +1,8 @@
 """`raycons bench`: throughput, latency, failover, and comparisons.
 
 options        the options that several benchmarks share
-running        provides a benchmark's cluster and progress bar
-loads          `write`, `read` and `bound`
+running        provides a benchmark's cluster, progress bar and output
+loads          `write`, `read`, `bound` and `large`
 failovers      `failover` and `elections`
 partition      `cap`
 compare        `compare`
@@ -10,33 +10,22 @@ peers          the output of `compare --peers`
 suite          `suite`
 suite_output   the progress and results of a suite
 jobs           `submit`
-coordination   `lock`, `watch` and `crowd`
-limiters       `limiter`
-large          `large`
-programs       `map`, `actor` and `queue`
-files          `map --job files`
-transactions   `transactions`
-archive        `archive`
-starts         `start`
-dashboard      `dashboard`
+coordination   `lock`, `watch`, `crowd` and `limiter`
+programs       `map`, `actor`, `queue` and `start`
+servers        `transactions`, `dashboard` and `archive`
 """
 
 import click
 
-from raycons.cli.bench.archive import archive
 from raycons.cli.bench.compare import compare
-from raycons.cli.bench.coordination import crowd, lock, watch
-from raycons.cli.bench.dashboard import dashboard
+from raycons.cli.bench.coordination import crowd, limiter, lock, watch
 from raycons.cli.bench.failovers import elections, failover
 from raycons.cli.bench.jobs import submit
-from raycons.cli.bench.large import large
-from raycons.cli.bench.limiters import limiter
-from raycons.cli.bench.loads import bound, read, write
+from raycons.cli.bench.loads import bound, large, read, write
 from raycons.cli.bench.partition import cap
-from raycons.cli.bench.programs import actor, parallel_map, queue
-from raycons.cli.bench.starts import start
+from raycons.cli.bench.programs import actor, parallel_map, queue, start
+from raycons.cli.bench.servers import archive, dashboard, transactions
 from raycons.cli.bench.suite import suite
-from raycons.cli.bench.transactions import transactions
 from raycons.cli.hints import AliasGroup
 from raycons.cli.session import configure_ray
 from raycons.cli.tools.isolation import isolated_command, ray_option

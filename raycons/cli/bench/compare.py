@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -11,14 +12,12 @@ from rich.console import RenderableType
 from rich.table import Table
 
 from raycons.cli.bench.options import BenchTarget, cluster_options, comma_separated, time_and_size
-from raycons.cli.bench.running import on_cluster, progress, run_missing_rounds
+from raycons.cli.bench.running import run_benchmark, run_missing_rounds
 from raycons.cli.output import Format, emit, format_option
 from raycons.errors import BadArgument
 from raycons.lab.bench.options import PEERS
 
 if TYPE_CHECKING:
-    from raycons.aio import AsyncCluster
-    from raycons.lab.bench.runs import CompareReport
     from raycons.lab.bench.suite.plan import Plan
 
 
@@ -79,8 +78,7 @@ def compare(
     one is missing, the output says what to install. With etcd, raycons is also measured through its
     etcd gateway, using the same client.
     """
-    from raycons.lab.bench.harness.placement import require_single_host
-    from raycons.lab.bench.runs import compare_report
+    from raycons.lab.bench.keys.bound import compare_report
 
     _check_operation(operation, peers, processes)
     clients = clients or ((1,) if operation == "page" else (64,))
@@ -97,22 +95,10 @@ def compare(
         )
     if len(clients) > 1 or out is not None:
         raise BadArgument("--out and multiple values for --clients need --peers; try --peers bound")
-
-    async def measure(cluster: AsyncCluster) -> CompareReport:
-        await require_single_host()
-        with progress(f"bound and {operation}s, alternating", rounds) as done:
-            return await compare_report(
-                cluster,
-                operation,
-                clients=clients[0],
-                seconds=seconds,
-                value_bytes=value_bytes,
-                rounds=rounds,
-                progress=done,
-            )
-
-    report = on_cluster(place, measure)
-    emit(report, form, lambda: _render_report(report))
+    load: dict[str, Any] = {"clients": clients[0], "seconds": seconds, "value_bytes": value_bytes}
+    load |= {"operation": operation, "rounds": rounds}
+    steps = f"bound and {operation}s, alternating"
+    run_benchmark(compare_report, steps, _render_report, place=place, form=form, **load)
     return 0
 
 
@@ -186,23 +172,15 @@ def _compare_with_peers(plan: Plan, out: Path | None, form: Format) -> int:
         return 1 if show() else 0
 
 
-def _render_report(report: CompareReport) -> RenderableType:
-    table = Table(
-        title=f"{report.clients} batching clients, median of {report.rounds} rounds (min, max)"
-    )
-    for column in ("", "bound", f"raycons {report.operation}s", "ratio"):
-        table.add_column(column, justify="left" if not column else "right")
-    for name, bound_, ours, ratio in (
-        (
-            "operations/s",
-            report.bound_operations_per_second,
-            report.raycons_operations_per_second,
-            report.throughput_ratio,
-        ),
-        ("p50 ms", report.bound_p50_ms, report.raycons_p50_ms, report.p50_ratio),
+def _render_report(report: Mapping[str, Any]) -> RenderableType:
+    title = "{clients} batching clients, median of {rounds} rounds (min, max)".format_map(report)
+    table = Table("", title=title)
+    for column in ("bound", f"raycons {report['operation']}s", "ratio"):
+        table.add_column(column, justify="right")
+    for name, figure, ratio in (
+        ("operations/s", "operations_per_second", "throughput_ratio"),
+        ("p50 ms", "p50_ms", "p50_ratio"),
     ):
-        figures = (
-            f"{one.median:,.5g} ({one.min:,.5g}, {one.max:,.5g})" for one in (bound_, ours, ratio)
-        )
-        table.add_row(name, *figures)
+        spreads = report[f"bound_{figure}"], report[f"raycons_{figure}"], report[ratio]
+        table.add_row(name, *(f"{it.median:,.5g} ({it.min:,.5g}, {it.max:,.5g})" for it in spreads))
     return table

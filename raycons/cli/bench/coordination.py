@@ -1,21 +1,13 @@
-"""`raycons bench lock`, `watch` and `crowd`: the cost of coordination, also for other clients."""
+"""`raycons bench lock`, `watch`, `crowd` and `limiter`: the cost of coordination."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
-from raycons.cli.bench.options import BenchTarget, clients_option, cluster_options, time_and_size
-from raycons.cli.bench.running import on_cluster, progress
-from raycons.cli.output import Format, emit, fields, format_option
+from raycons.cli.bench.options import clients_option, cluster_options, time_and_size
+from raycons.cli.bench.running import run_benchmark
+from raycons.cli.output import format_option
 from raycons.lab.bench.options import PROCESSES
-
-if TYPE_CHECKING:
-    from raycons.aio import AsyncCluster
-    from raycons.lab.bench.coordination.locks import LockReport
-    from raycons.lab.bench.keys.interference import InterferenceReport
-    from raycons.lab.bench.keys.watchers import WatchReport
 
 
 @click.command()
@@ -31,15 +23,7 @@ if TYPE_CHECKING:
 )
 @cluster_options
 @format_option
-def lock(
-    clients: int,
-    seconds: float,
-    value_bytes: int,
-    rounds: int,
-    kills: int,
-    place: BenchTarget,
-    form: Format,
-) -> None:
+def lock(**options: Any) -> None:
     """Measure uncontended locks and lock handover.
 
     Rounds of acquiring and releasing locks alternate with rounds of puts. For the handover,
@@ -48,20 +32,7 @@ def lock(
     """
     from raycons.lab.bench.coordination.locks import lock_report
 
-    async def measure(cluster: AsyncCluster) -> LockReport:
-        with progress("puts and locks, alternating", rounds) as done:
-            return await lock_report(
-                cluster,
-                clients=clients,
-                seconds=seconds,
-                value_bytes=value_bytes,
-                rounds=rounds,
-                kills=kills,
-                progress=done,
-            )
-
-    report = on_cluster(place, measure)
-    emit(report, form, lambda: fields(report))
+    run_benchmark(lock_report, "puts and locks, alternating", **options)
 
 
 @click.command()
@@ -77,33 +48,14 @@ def lock(
 )
 @cluster_options
 @format_option
-def watch(
-    watchers: int,
-    processes: int,
-    rounds: int,
-    changes: int,
-    place: BenchTarget,
-    form: Format,
-) -> None:
+def watch(**options: Any) -> None:
     """Measure how long a change takes to reach many watchers of a key.
 
     Timing starts before the put. The watchers run in separate processes on this host.
     """
     from raycons.lab.bench.keys.watchers import watch_report
 
-    async def measure(cluster: AsyncCluster) -> WatchReport:
-        with progress("rounds of changes", rounds) as done:
-            return await watch_report(
-                cluster,
-                watchers=watchers,
-                processes=processes,
-                rounds=rounds,
-                changes=changes,
-                progress=done,
-            )
-
-    report = on_cluster(place, measure)
-    emit(report, form, lambda: fields(report))
+    run_benchmark(watch_report, "rounds of changes", **options)
 
 
 @click.command()
@@ -119,36 +71,38 @@ def watch(
 @click.option("--rounds", type=click.IntRange(min=1), default=3, show_default=True)
 @cluster_options
 @format_option
-def crowd(
-    kind: Any,
-    members: int,
-    processes: int | None,
-    clients: int,
-    seconds: float,
-    value_bytes: int,
-    rounds: int,
-    place: BenchTarget,
-    form: Format,
-) -> None:
+def crowd(kind: Any, processes: int | None, **options: Any) -> None:
     """Measure puts while other clients wait for one lock, hold leases, or watch keys.
 
     Rounds with and without these clients alternate.
     """
     from raycons.lab.bench.keys.interference import interference_report
 
-    async def measure(cluster: AsyncCluster) -> InterferenceReport:
-        with progress(f"puts with and without {kind}, alternating", rounds) as done:
-            return await interference_report(
-                cluster,
-                kind,
-                members=members,
-                processes=processes or PROCESSES[kind],
-                clients=clients,
-                seconds=seconds,
-                value_bytes=value_bytes,
-                rounds=rounds,
-                progress=done,
-            )
+    steps, processes = f"puts with and without {kind}, alternating", processes or PROCESSES[kind]
+    run_benchmark(interference_report, steps, kind=kind, processes=processes, **options)
 
-    report = on_cluster(place, measure)
-    emit(report, form, lambda: fields(report))
+
+@click.command()
+@click.option(
+    "--limit",
+    type=click.IntRange(min=1),
+    default=10_000,
+    show_default=True,
+    help="Permits per second.",
+)
+@click.option("--processes", type=click.IntRange(min=1), default=10, show_default=True)
+@click.option(
+    "--seconds", type=click.IntRange(min=1), default=5, show_default=True, help="Seconds per round."
+)
+@click.option("--rounds", type=click.IntRange(min=1), default=3, show_default=True)
+@cluster_options
+@format_option
+def limiter(**options: Any) -> None:
+    """Measure a rate limiter with many processes, and then with one.
+
+    Each process takes permits one at a time, as fast as it can. The benchmark fails if the limit is
+    exceeded in any one-second window.
+    """
+    from raycons.lab.bench.coordination.limiters import limiter_report
+
+    run_benchmark(limiter_report, "rounds of permits", **options)

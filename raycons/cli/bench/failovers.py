@@ -1,8 +1,8 @@
 """`raycons bench failover` and `elections`: the time until there is a new leader."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from functools import partial
+from typing import Any
 
 import click
 from msgspec.structs import replace
@@ -15,11 +15,6 @@ from raycons.cli.output import Format, emit, fields, format_option
 from raycons.cli.tools.isolation import has_chosen_ray
 from raycons.errors import BadArgument
 from raycons.lab.bench.options import FAULTS
-
-if TYPE_CHECKING:
-    from raycons.aio import AsyncCluster
-    from raycons.lab.bench.availability.figure_16 import ElectionsReport
-    from raycons.lab.bench.runs import FailoverReport
 
 
 @click.command()
@@ -60,9 +55,9 @@ def failover(
     fault hits the member that the client uses. Otherwise the time is split into detection, election
     and first commit.
     """
-    from raycons.lab.bench.availability.node_failures import lose_nodes
+    from raycons.lab.bench.availability.failover import failover_report
+    from raycons.lab.bench.availability.node_failures import on_own_nodes
     from raycons.lab.bench.harness.arena import timing
-    from raycons.lab.bench.runs import failover_report
     from raycons.lab.bench.suite.elections.hosts import compare_between_hosts
 
     shape = replace(
@@ -71,9 +66,6 @@ def failover(
         raft=None if election_timeout_ms is None else timing(election_timeout_ms),
     )
 
-    async def measure(cluster: AsyncCluster) -> FailoverReport:
-        return await failover_report(cluster, fault=fault, count=trials, progress=done)
-
     if fault == "node" and (place.name is not None or has_chosen_ray()):
         raise BadArgument(
             "--fault node only kills Ray nodes that the benchmark started itself: omit --name and "
@@ -81,9 +73,10 @@ def failover(
         )
     if between_hosts:
         _check_between_hosts(fault, election_timeout_ms, place)
-    with progress(f"{fault} the serving member", trials) as done:
+    with progress(f"{fault} the serving member") as done:
+        measure = partial(failover_report, fault=fault, trials=trials, progress=done)
         if fault == "node":
-            report = lose_nodes(shape, trials, done)
+            report = on_own_nodes(shape, measure)
         elif between_hosts:
             report = compare_between_hosts(shape, fault, trials, done)
         else:
@@ -129,19 +122,19 @@ def elections(trials: int, out: str | None, form: Format) -> None:
     Measures the time without a leader by running the real protocol code in virtual time, without
     Ray. It runs once with pre-vote, and once without, as in the paper.
     """
-    from raycons.lab.bench.availability.figure_16 import elections_report, planned_trials
+    from raycons.lab.bench.availability.figure_16 import elections_report
     from raycons.lab.bench.suite.records import ResultStore
 
     records = None if out is None else ResultStore(out)
-    with progress("leader crashes", planned_trials(trials)) as done:
+    with progress("leader crashes") as done:
         report = elections_report(trials, records, done)
     emit(report, form, lambda: _render_elections(report))
 
 
-def _render_elections(report: ElectionsReport) -> RenderableType:
+def _render_elections(report: Mapping[str, Any]) -> RenderableType:
     table = Table(
         title="Time from a leader's crash to the next leader's election, ms",
-        caption=f"{report.given_up_after_ms:,.0f}: no leader by then",
+        caption=f"{report['given_up_after_ms']:,.0f}: no leader by then",
     )
     table.add_column("timeouts")
     table.add_column("pre-vote")
@@ -149,14 +142,14 @@ def _render_elections(report: ElectionsReport) -> RenderableType:
         table.add_column(column, justify="right")
     table.add_column("Raft paper")
     words = {"min_ms": "always over", "p50_ms": "median", "mean_ms": "mean", "max_ms": "worst"}
-    for series in report.series:
+    for series in report["series"]:
         published = ", ".join(
-            f"{words[name]} {value:,.0f}" for name, value in series.published.items()
+            f"{words[name]} {value:,.0f}" for name, value in series["published"].items()
         )
         for switch, times, paper in (
-            ("off", series.without_pre_vote, published),
-            ("on", series.with_pre_vote, ""),
+            ("off", series["without_pre_vote"], published),
+            ("on", series["with_pre_vote"], ""),
         ):
             figures = (times.p50_ms, times.mean_ms, times.p99_ms, times.max_ms)
-            table.add_row(series.timeouts_ms, switch, *(f"{one:,.0f}" for one in figures), paper)
+            table.add_row(series["timeouts_ms"], switch, *(f"{one:,.0f}" for one in figures), paper)
     return table

@@ -1,17 +1,13 @@
-"""`raycons bench write`, `read` and `bound`: throughput and latency."""
+"""`raycons bench write`, `read`, `bound` and `large`: throughput and latency."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import Any
 
 import click
 
-from raycons.cli.bench.options import BenchTarget, cluster_options, load_options
-from raycons.cli.bench.running import on_cluster, run
+from raycons.cli.bench.options import cluster_options, load_options
+from raycons.cli.bench.running import rows_table, run, run_benchmark
 from raycons.cli.output import Format, emit, fields, format_option
-
-if TYPE_CHECKING:
-    from raycons.aio import AsyncCluster
 
 
 @click.command()
@@ -25,28 +21,11 @@ if TYPE_CHECKING:
 )
 @cluster_options
 @format_option
-def write(
-    clients: int,
-    connections: int,
-    seconds: float,
-    value_bytes: int,
-    place: BenchTarget,
-    form: Format,
-) -> None:
+def write(**options: Any) -> None:
     """Measure durable puts from concurrent clients in one process."""
-    from raycons.lab.bench.runs import write_report
+    from raycons.lab.bench.keys.loads import write_report
 
-    async def measure(cluster: AsyncCluster) -> Any:
-        return await write_report(
-            cluster,
-            clients=clients,
-            connections=connections,
-            seconds=seconds,
-            value_bytes=value_bytes,
-        )
-
-    report = on_cluster(place, measure)
-    emit(report, form, lambda: fields(report))
+    run_benchmark(write_report, **options)
 
 
 @click.command()
@@ -68,48 +47,45 @@ def write(
 )
 @cluster_options
 @format_option
-def read(
-    clients: int,
-    seconds: float,
-    value_bytes: int,
-    level: Any,
-    max_lag: float | None,
-    processes: int,
-    place: BenchTarget,
-    form: Format,
-) -> None:
+def read(**options: Any) -> None:
     """Measure gets from concurrent clients."""
-    from raycons.lab.bench.keys.reading import ReadFreshness, read_load
-    from raycons.lab.bench.runs import load_report
+    from raycons.lab.bench.keys.loads import read_report
 
-    fresh = ReadFreshness(level, max_lag)
-
-    async def measure(cluster: AsyncCluster) -> Any:
-        load = await read_load(
-            cluster,
-            clients=clients,
-            seconds=seconds,
-            value_bytes=value_bytes,
-            fresh=fresh,
-            processes=processes,
-        )
-        return await load_report(cluster, "read", load, value_bytes, fresh, processes)
-
-    report = on_cluster(place, measure)
-    emit(report, form, lambda: fields(report))
+    run_benchmark(read_report, **options)
 
 
 @click.command()
 @load_options
 @format_option
-def bound(clients: int, seconds: float, value_bytes: int, form: Format) -> None:
+def bound(form: Format, **options: Any) -> None:
     """Measure the physical bound for writes.
 
     Three actors send the same bytes, with the same hops and syncs, but without consensus.
     """
-    from raycons.lab.bench.runs import bound_report
+    from raycons.lab.bench.keys.bound import bound_report
 
-    report = run(
-        lambda: bound_report(clients=clients, seconds=seconds, value_bytes=value_bytes), None
-    )
+    report = run(partial(bound_report, **options), None)
     emit(report, form, lambda: fields(report))
+
+
+@click.command()
+@click.option("--keys", type=click.IntRange(min=1), default=1_000_000, show_default=True)
+@click.option(
+    "--puts",
+    type=click.IntRange(1, 100_000),
+    default=100_000,
+    show_default=True,
+    help="The size of the transaction.",
+)
+@cluster_options
+@format_option
+def large(**options: Any) -> None:
+    """Measure how large requests affect concurrent writes.
+
+    One client writes while another pages through, counts, commits and deletes many keys.
+    """
+    from raycons.lab.bench.keys.large import large_report
+
+    columns = "duration, s", "p50 ms", "p99 ms", "max ms", "elections", "member MiB"
+    steps = f"storing {options['keys']:,} keys, then large requests"
+    run_benchmark(large_report, steps, partial(rows_table, "writes during", columns), **options)

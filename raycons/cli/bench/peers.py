@@ -7,8 +7,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 
 from raycons.cli.output import text
-from raycons.lab.bench.runs import Spread, spread
-from raycons.lab.bench.suite.records import Result
+from raycons.lab.bench.suite.records import Result, Spread, spread
 from raycons.lab.report.content.peers import Ratio, not_interleaved, ratios, ratios_with_one_client
 
 THROUGHPUT, LATENCY = "operations_per_second", "p50_ms"

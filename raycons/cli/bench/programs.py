@@ -1,28 +1,24 @@
-"""`raycons bench map`, `actor` and `queue`: what durable programs cost."""
+"""`raycons bench map`, `actor`, `queue` and `start`: what durable programs cost."""
 
-from __future__ import annotations
-
-import asyncio
+from collections.abc import Mapping
+from functools import partial
 from importlib.util import find_spec
-from typing import TYPE_CHECKING
+from typing import Any
 
 import click
 import msgspec
 from rich.table import Table
 
-from raycons.cli.bench.files import CASES, compare_files
 from raycons.cli.bench.options import BenchTarget, cluster_options
-from raycons.cli.bench.running import on_cluster, progress
-from raycons.cli.output import Format, emit, fields, format_option, text
+from raycons.cli.bench.running import progress, rows_table, run_benchmark
+from raycons.cli.output import Format, emit, format_option, text
 from raycons.cli.tools.isolation import has_chosen_ray
 from raycons.errors import BadArgument
 
-if TYPE_CHECKING:
-    from raycons.aio import AsyncCluster
-    from raycons.lab.bench.work.actors import ActorReport
-    from raycons.lab.bench.work.map_jobs import JobReport
-    from raycons.lab.bench.work.maps import MapReport
-    from raycons.lab.bench.work.queues import QueueReport
+CASES = (
+    *("vectors", "model", "large-file", "tiny-files", "far-bucket"),
+    *("loss", "new-file", "busy", "situations"),
+)
 
 
 @click.command(name="map")
@@ -67,9 +63,7 @@ def parallel_map(
     minio: bool,
     alone: bool,
     default_reader: bool,
-    rounds: int,
-    place: BenchTarget,
-    form: Format,
+    **options: Any,
 ) -> None:
     """Compare `cluster.map` with the simplest alternative, in alternating rounds.
 
@@ -101,67 +95,94 @@ def parallel_map(
     if job == "files":
         from raycons.lab.bench.harness.arena import Shape
 
-        if place != BenchTarget(None, Shape()) or has_chosen_ray():
+        if options.pop("place") != BenchTarget(None, Shape()) or has_chosen_ray():
             raise click.UsageError(
                 "--job files starts and kills its own Ray instances and clusters: omit the "
                 "options that select one"
             )
-        compare_files(
+        _compare_files(
             case or CASES[0],
             units,
-            rounds,
-            form,
             minio=minio,
             alone=alone,
             default_reader=default_reader,
+            **options,
         )
         return
     if default_reader:
         raise click.UsageError(f"--default-reader is for --job files, not for {job}")
     if case or minio or alone:
         raise click.UsageError(f"--case, --minio and --alone are for --job files, not for {job}")
-    if job != "tasks":
-        _compare_job(job, units, rounds, place, form)
-        return
+    from raycons.lab.bench.work.map_jobs import job_report
     from raycons.lab.bench.work.maps import map_report
 
-    async def measure(cluster: AsyncCluster) -> MapReport:
-        with progress("plain tasks and a parallel map, alternating", rounds) as done:
-            return await map_report(
-                cluster.name,
-                units=units or 10_000,
-                unit_ms=unit_ms,
-                result_bytes=result_bytes,
-                rounds=rounds,
-                progress=done,
-            )
-
-    report = on_cluster(place, measure)
-    emit(report, form, lambda: fields(report))
+    if job == "tasks":
+        options |= {"units": units or 10_000, "unit_ms": unit_ms, "result_bytes": result_bytes}
+        run_benchmark(map_report, "plain tasks and a parallel map, alternating", **options)
+    else:
+        steps = "a parallel map and its peers, alternating"
+        run_benchmark(job_report, steps, _job_table, job=job, units=units, **options)
 
 
-def _compare_job(
-    job: str, units: int | None, rounds: int, place: BenchTarget, form: Format
+def _job_table(report: Mapping[str, Any]) -> Table:
+    return rows_table(
+        "",
+        ("whole, s", "working, s", "whole ratio", "working ratio"),
+        report["contenders"],
+        title="job: {job}, units: {units:,}, rounds: {rounds}".format_map(report),
+        caption="working: time since the first unit started; ratio: relative to cluster.map",
+    )
+
+
+def _compare_files(
+    case: str,
+    rows: int | None,
+    rounds: int,
+    form: Format,
+    *,
+    minio: bool,
+    alone: bool,
+    default_reader: bool,
 ) -> None:
-    from raycons.lab.bench.work.map_jobs import job_report
+    """Run one case of --job files, and print its report."""
+    if not all(map(find_spec, ("pyarrow", "pandas"))):
+        raise BadArgument("--job files needs more packages: pip install 'raycons[data]' pandas")
+    from raycons.lab.bench.files.measuring import files_report
+    from raycons.lab.bench.files.program import DEFAULT_READER, SYSTEMS
+    from raycons.lab.bench.files.situations import ROWS, observe_situations
+    from raycons.lab.bench.files.utilization import measure_utilization
 
-    async def measure(cluster: AsyncCluster) -> JobReport:
-        with progress("a parallel map and its peers, alternating", rounds) as done:
-            return await job_report(cluster.name, job, units=units, rounds=rounds, progress=done)
+    systems = SYSTEMS[:1] if alone else SYSTEMS
+    systems += (DEFAULT_READER,) * default_reader
+    if case == "busy":
+        if minio or default_reader:
+            raise click.UsageError(
+                "--case busy uses local text files: omit --minio and --default-reader"
+            )
+        with progress("four workloads") as done:
+            found = measure_utilization(systems, rows, rounds, done)
+        emit(found, form, lambda: _files_table(f"case: busy, rounds: {rounds}", found))
+    elif case == "situations":
+        if rows or minio:
+            raise click.UsageError("--case situations uses its own files: omit --units and --minio")
+        with progress("six situations") as done:
+            seen = sorted(observe_situations(systems, done), key=lambda each: each.situation)
+        emit(seen, form, lambda: _files_table(f"a job of {ROWS:,} rows", seen))
+    else:
+        with progress(f"{' and '.join(systems)}, alternating") as done:
+            report = files_report(
+                case, systems, rows=rows, minio=minio, rounds=rounds, progress=done
+            )
+        title = f"case: {case}, rows: {report['rows']:,}, rounds: {rounds}"
+        emit(report, form, lambda: _files_table(title, report["contenders"]))
 
-    def table() -> Table:
-        caption = "working: time since the first unit started; ratio: relative to cluster.map"
-        table = Table(
-            title=f"job: {job}, units: {report.units:,}, rounds: {rounds}", caption=caption
-        )
-        for column in ("", "whole, s", "working, s", "whole ratio", "working ratio"):
-            table.add_column(column, justify="right" if column else "left")
-        for each in msgspec.to_builtins(report.contenders):
-            table.add_row(*map(text, each.values()))
-        return table
 
-    report = on_cluster(place, measure)
-    emit(report, form, table)
+def _files_table(title: str, found: object) -> Table:
+    rows = msgspec.to_builtins(found)
+    table = Table(*(name.replace("_", " ") for name in rows[0]), title=title)
+    for row in rows:
+        table.add_row(*("" if value is None else text(value) for value in row.values()))
+    return table
 
 
 @click.command()
@@ -169,12 +190,7 @@ def _compare_job(
 @click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
 @cluster_options
 @format_option
-def actor(
-    calls: int,
-    rounds: int,
-    place: BenchTarget,
-    form: Format,
-) -> None:
+def actor(**options: Any) -> None:
     """Compare a durable actor with a plain Ray actor, and kill both.
 
     Rounds alternate between the two. Each round makes its calls one at a time, and then again with
@@ -182,14 +198,7 @@ def actor(
     """
     from raycons.lab.bench.work.actors import actor_report
 
-    async def measure(cluster: AsyncCluster) -> ActorReport:
-        with progress("a plain and a durable actor, alternating", rounds) as done:
-            return await asyncio.to_thread(
-                actor_report, cluster.name, rounds=rounds, calls=calls, progress=done
-            )
-
-    report = on_cluster(place, measure)
-    emit(report, form, lambda: fields(report))
+    run_benchmark(actor_report, "a plain and a durable actor, alternating", **options)
 
 
 @click.command()
@@ -206,29 +215,22 @@ def actor(
 @click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
 @cluster_options
 @format_option
-def queue(
-    workers: int,
-    batch: int,
-    items: int,
-    value_bytes: int,
-    rounds: int,
-    place: BenchTarget,
-    form: Format,
-) -> None:
+def queue(**options: Any) -> None:
     """Measure a queue while worker processes take and complete its items."""
     from raycons.lab.bench.work.queues import queue_report
 
-    async def measure(cluster: AsyncCluster) -> QueueReport:
-        with progress("rounds of items", rounds) as done:
-            return await queue_report(
-                cluster,
-                workers=workers,
-                batch=batch,
-                items=items,
-                value_bytes=value_bytes,
-                rounds=rounds,
-                progress=done,
-            )
+    run_benchmark(queue_report, "rounds of items", **options)
 
-    report = on_cluster(place, measure)
-    emit(report, form, lambda: fields(report))
+
+@click.command()
+@click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
+@format_option
+def start(**options: Any) -> None:
+    """Time new programs and tasks from their first import to their first result."""
+    from raycons.lab.bench.harness.arena import Shape
+    from raycons.lab.bench.work.starts import start_report
+
+    title = "seconds: median of the rounds (min to max)"
+    table = partial(rows_table, "", ("raycons", "Ray alone", "raycons adds"), title=title)
+    steps, place = "starts, alternating with Ray alone", BenchTarget(None, Shape())
+    run_benchmark(start_report, steps, table, place=place, **options)

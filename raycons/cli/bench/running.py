@@ -1,16 +1,19 @@
-"""Where a bench runs, and its progress bar."""
+"""Runs a benchmark: its cluster, its progress bar and its output."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+from rich.console import RenderableType
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+from rich.table import Column, Table
 
 from raycons.cli.bench.options import BenchTarget
-from raycons.cli.output import note, stderr
+from raycons.cli.output import Format, emit, fields, note, stderr, text
 from raycons.cli.tools.isolation import has_chosen_ray
 from raycons.errors import BadArgument
 
@@ -18,6 +21,30 @@ if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
     from raycons.lab.bench.suite.plan import Plan
     from raycons.lab.bench.suite.records import ResultStore
+
+
+def run_benchmark(
+    benchmark: Callable[..., Awaitable[Any]],
+    steps: str = "",
+    table: Callable[[Any], RenderableType] = fields,
+    *,
+    place: BenchTarget,
+    form: Format,
+    **options: Any,
+) -> None:
+    """Call `benchmark` with the selected cluster and the options, and print its report.
+
+    With a description of its `steps`, it also gets `progress`.
+    """
+
+    async def measure(cluster: AsyncCluster) -> Any:
+        if not steps:
+            return await benchmark(cluster, **options)
+        with progress(steps) as done:
+            return await benchmark(cluster, progress=done, **options)
+
+    report = on_cluster(place, measure)
+    emit(report, form, lambda: table(report))
 
 
 def on_cluster[T](place: BenchTarget, measure: Callable[[AsyncCluster], Awaitable[T]]) -> T:
@@ -90,9 +117,17 @@ def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
 
 
 @contextlib.contextmanager
-def progress(what: str, total: int) -> Iterator[Callable[[int], None]]:
-    """A progress bar on stderr; yields the function to call with the number of finished steps."""
+def progress(steps: str) -> Iterator[Callable[[int, int], None]]:
+    """A progress bar on stderr; yields the function to call with the finished and all steps."""
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn())
     with Progress(*columns, TimeElapsedColumn(), console=stderr, transient=True) as bar:
-        task = bar.add_task(what, total=total)
-        yield lambda done: bar.update(task, completed=done)
+        task = bar.add_task(steps, total=None)
+        yield lambda done, total: bar.update(task, completed=done, total=total)
+
+
+def rows_table(first: str, columns: Sequence[str], rows: object, **options: Any) -> Table:
+    """A table with one column for each field of the rows, under these headings."""
+    table = Table(first, *(Column(each, justify="right") for each in columns), **options)
+    for row in msgspec.to_builtins(rows):
+        table.add_row(*map(text, row.values()))
+    return table

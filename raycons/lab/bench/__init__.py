@@ -13,7 +13,8 @@ archive/        what an archive costs, with a real S3 server
 dashboard       the dashboard in a large cluster
 measures        defines throughput, latency, messages per commit and the phases of a failover
 harness/        temporary clusters and load generators
-options, runs   the options of all benchmarks; the reports of writes, reads and failovers
+options         the options of all benchmarks
+runs            runs the cases of a single command with the suite's runner
 suite/          many benchmarks in alternating rounds, also as a Ray job
 demo/           `raycons demo`
 """

@@ -6,21 +6,22 @@ browsers are left out, because they usually run on other hosts.
 
 import asyncio
 import contextlib
+import itertools
 import math
 import os
 import statistics
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 
 import aiohttp
-import msgspec
 import psutil
 
 from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.workload import summarize
-from raycons.lab.bench.runs import write_load
+from raycons.lab.bench.keys.loads import write_load
+from raycons.lab.bench.runs import Figures, Progress, Report, run_case
 from raycons.runtime.cluster.ray_connection.heads import joined_head
 from raycons.runtime.system.python import PYTHON, with_path
 from raycons.util.error_groups import group_id
@@ -36,26 +37,6 @@ CLIENTS = 64
 LOOKS = 5  # at each view
 AT_ONCE = 1000  # puts
 ROWS = 60  # of schedules, locks and limits: more than a page
-
-
-class DashboardReport(msgspec.Struct, frozen=True, kw_only=True):
-    """The dashboard of a large cluster."""
-
-    units: int
-    failed: int  # of them
-    items: int
-    queues: int
-    keys: int
-    slowest_view: str
-    slowest_ms: float  # of all requests for views
-    median_ms: float
-    views_ms: dict[str, float]  # the slowest request for each view
-    key_search_ms: float  # until the page of the last unit has come, when asked for by its key
-    writes_per_second: int  # the median of the rounds without a page
-    with_pages: float  # the geometric mean of the rounds' shares of that rate with ten pages
-    standard_error: float | None  # of that mean; None after a single round
-    core_without_pages: float  # the share of one core that the dashboard's process takes
-    core_with_pages: float
 
 
 def _unit(number: int) -> None:
@@ -79,15 +60,15 @@ def _views_of_units(units: int) -> dict[str, str]:
 
 
 async def dashboard_report(
-    cluster: AsyncCluster, *, units: int, seconds: float, rounds: int, step: Callable[[int], None]
-) -> DashboardReport:
+    cluster: AsyncCluster, *, units: int, seconds: float, rounds: int, progress: Progress
+) -> Report:
     """Fill the cluster with as many units and keys, half as many items, and their queues.
 
     A tenth of the units fail.
     """
     items, queues = units // 2, max(1, units // 500)
     failed = await _fill(cluster, units, items, queues)
-    cores: dict[int, list[float]] = {0: [], PAGES: []}
+    orders = itertools.cycle(((PAGES, 0), (0, PAGES)))
     async with (
         _locks_held(cluster),
         _dashboard(cluster.name) as (url, process),
@@ -108,7 +89,7 @@ async def dashboard_report(
                 took_s = await get(VIEWS[number])
                 await asyncio.sleep(1.0 - took_s)
 
-        async def rate(pages: int) -> float:
+        async def writes(pages: int) -> Figures:
             began, used_s = time.perf_counter(), sum(process.cpu_times()[:2])
             async with asyncio.TaskGroup() as group:
                 tasks = [group.create_task(page(number)) for number in range(pages)]
@@ -116,8 +97,14 @@ async def dashboard_report(
                 for task in tasks:
                     task.cancel()
             used_s = sum(process.cpu_times()[:2]) - used_s
-            cores[pages].append(used_s / (time.perf_counter() - began))
-            return summarize(load).operations_per_second
+            return {
+                f"rate {pages}": summarize(load).operations_per_second,
+                f"core {pages}": used_s / (time.perf_counter() - began),
+            }
+
+        async def one_round() -> Figures:
+            first, second = next(orders)
+            return {**await writes(first), **await writes(second)}
 
         await get("")  # connects to the cluster
         times = []
@@ -128,29 +115,28 @@ async def dashboard_report(
                     times.append((await get(view), name))
                     await asyncio.sleep(0.1)  # so that no look finds the reading of the last one
             key_search_s = await _until_found(session, f"{url}unit?name={NAME}&key={units - 1}")
-        rates = []
-        for number in range(rounds):
-            order = (0, PAGES) if number % 2 else (PAGES, 0)
-            rates.append({pages: await rate(pages) for pages in order})
-            step(number + 1)
-    logs = [math.log(each[PAGES] / each[0]) for each in rates]
-    return DashboardReport(
-        units=units,
-        failed=failed,
-        items=items,
-        queues=queues,
-        keys=units,
-        slowest_view=max(times)[1],
-        slowest_ms=round(1e3 * max(times)[0], 1),
-        median_ms=round(1e3 * statistics.median(each for each, _ in times), 1),
-        views_ms={name: round(1e3 * took_s, 1) for took_s, name in sorted(times)},
-        key_search_ms=round(1e3 * key_search_s, 1),
-        writes_per_second=round(statistics.median(each[0] for each in rates)),
-        with_pages=round(math.exp(statistics.mean(logs)), 3),
-        standard_error=round(statistics.stdev(logs) / rounds**0.5, 3) if rounds > 1 else None,
-        core_without_pages=round(statistics.mean(cores[0]), 3),
-        core_with_pages=round(statistics.mean(cores[PAGES]), 3),
-    )
+        result = await run_case(one_round, rounds, progress)
+    logs = [math.log(it.figures[f"rate {PAGES}"] / it.figures["rate 0"]) for it in result.rounds]
+    return {
+        "units": units,
+        "failed": failed,
+        "items": items,
+        "queues": queues,
+        "keys": units,
+        "slowest_view": max(times)[1],
+        "slowest_ms": round(1e3 * max(times)[0], 1),  # of all requests for views
+        "median_ms": round(1e3 * statistics.median(each for each, _ in times), 1),
+        # The slowest request for each view.
+        "views_ms": {name: round(1e3 * took_s, 1) for took_s, name in sorted(times)},
+        "key_search_ms": round(1e3 * key_search_s, 1),  # for the last unit, by its key
+        "writes_per_second": round(result.value("rate 0")),  # without a page
+        # The geometric mean of the rounds' shares of that rate, and its standard error.
+        "with_pages": round(math.exp(statistics.mean(logs)), 3),
+        "standard_error": round(statistics.stdev(logs) / rounds**0.5, 3) if rounds > 1 else None,
+        # The share of one core that the dashboard's process takes.
+        "core_without_pages": round(statistics.mean(result.values("core 0")), 3),
+        "core_with_pages": round(statistics.mean(result.values(f"core {PAGES}")), 3),
+    }
 
 
 async def _until_found(session: aiohttp.ClientSession, url: str) -> float:

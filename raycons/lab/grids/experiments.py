@@ -12,8 +12,8 @@ from functools import partial
 from msgspec.structs import replace
 from rich.console import Console
 
+from raycons.lab.bench.availability.failover import trials_measurement
 from raycons.lab.bench.availability.faults import FaultKind
-from raycons.lab.bench.suite.elections.clusters import trials_measurement
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.loads.search import search_rates
 from raycons.lab.bench.suite.plan import NoResult, PlannedCase, durations_s

@@ -16,7 +16,8 @@ from raycons.features.api.blocking import Cluster
 from raycons.features.transactions.branch import PostgresBranch
 from raycons.features.transactions.other_clusters import OtherCluster
 from raycons.features.transactions.participants import Away
-from raycons.lab.bench.databases.transfers import TransferReport, transfer_report
+from raycons.lab.bench.databases.transfers import transfer_report
+from raycons.lab.bench.runs import Report, no_progress
 from tests.features.transactions.bank import START, Bank, move
 from tests.waiting import eventually
 
@@ -213,7 +214,7 @@ def test_transactions_at_the_same_time_need_connections_of_their_own(
 
 @pytest.mark.long
 def test_the_bench_compares_with_plain_two_phase_commit(cluster: Cluster, bank: Bank) -> None:
-    async def measure() -> TransferReport:
+    async def measure() -> Report:
         async with await aio.connect("transactions") as cluster:
             return await transfer_report(
                 cluster,
@@ -221,13 +222,13 @@ def test_the_bench_compares_with_plain_two_phase_commit(cluster: Cluster, bank: 
                 clients=(1, 3),
                 seconds=1.0,  # also a busy host ends a transfer in this time
                 rounds=1,
-                progress=lambda done: None,
+                progress=no_progress,
             )
 
     report = asyncio.run(measure())
-    assert [each.clients for each in report.transfers] == [1, 3]
-    assert all(each.p50_ratio.median > 0 for each in report.transfers)
-    assert all(each.with_put_ratio.median > 0 for each in report.transfers)
+    assert [each["clients"] for each in report["transfers"]] == [1, 3]
+    assert all(each["p50_ratio"].median > 0 for each in report["transfers"])
+    assert all(each["with_put_ratio"].median > 0 for each in report["transfers"])
 
 
 async def away(participant: OtherCluster, name: str) -> None:

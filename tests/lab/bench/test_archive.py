@@ -8,8 +8,8 @@ import time
 
 import pytest
 
-from raycons.cli.bench.archive import PARTS as OFFERED
-from raycons.lab.bench.archive.measuring import PARTS, ArchiveReport
+from raycons.cli.bench.servers import PARTS as OFFERED
+from raycons.lab.bench.archive.measuring import PARTS
 from raycons.lab.bench.archive.proxy import proxy_to
 from tests.cli.sandbox import Sandbox
 
@@ -51,4 +51,9 @@ def test_every_figure_is_measured(sandbox: Sandbox) -> None:
     sizes = ("--rounds=1", "--seconds=1", "--units=100", "--size-mib=2")
     done = sandbox.run("bench", "archive", *sizes, "--format=json", timeout_s=850)
     assert done.returncode == 0, done.stderr.decode()
-    assert json.loads(done.stdout).keys() == {*ArchiveReport.__struct_fields__}
+    assert [*json.loads(done.stdout)] == [
+        *("write_ratio", "writes_per_second", "map_ratio", "lag_p50_s", "lag_p99_s"),
+        *("write_requests_per_second", "idle_write_requests_per_10_s", "new_start_s"),
+        *("small_continue_s", "size_mib", "large_continue_s", "archiver_peak_mib"),
+        *("of_which_object_store_mib", "repeated_s"),
+    ]

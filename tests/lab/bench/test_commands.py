@@ -7,9 +7,8 @@ from typing import Any
 import pytest
 
 from raycons.cli import main
-from raycons.lab.bench import runs
 from raycons.lab.bench.availability import failover, partition
-from raycons.lab.bench.keys import reading
+from raycons.lab.bench.keys import bound, loads
 from tests.runtime.cluster.cluster_factory import ClusterFactory
 
 Bench = Callable[..., Any]
@@ -34,8 +33,8 @@ def bench(
 
     address = ray.get_runtime_context().gcs_address
     for module, constant in (
-        (runs, "WARM_UP_S"),
-        (reading, "WARM_UP_S"),
+        (bound, "WARM_UP_S"),
+        (loads, "WARM_UP_S"),
         (failover, "SETTLE_S"),
         (partition, "BEFORE_S"),
         (partition, "AFTER_S"),

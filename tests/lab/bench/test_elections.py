@@ -12,7 +12,6 @@ from raycons.lab.bench.availability.figure_16 import (
     FIGURE_16,
     PAPER,
     elections_report,
-    planned_trials,
 )
 from raycons.lab.bench.suite import environment
 from raycons.lab.bench.suite.environment import describe_environment
@@ -29,18 +28,18 @@ def _no_ray(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_directory_has_every_series_beside_the_papers(tmp_path: Path) -> None:
-    told: list[int] = []
-    report = elections_report(2, ResultStore(tmp_path), told.append)
-    assert told == list(range(1, planned_trials(2) + 1))
+    told: list[tuple[int, ...]] = []
+    report = elections_report(2, ResultStore(tmp_path), lambda *steps: told.append(steps))
+    assert told == [(done, 38) for done in range(1, 39)]
     records = ResultStore(tmp_path)
     results = {result.case.name: result for result in records.results()}
     published = [result for result in results.values() if result.case.subject == PAPER]
-    assert len(results) - len(published) == 2 * len(FIGURE_16) == 2 * len(report.series)
+    assert len(results) - len(published) == 2 * len(FIGURE_16) == 2 * len(report["series"])
     assert [result.rounds[0].figures for result in published] == [
         series.published for series in FIGURE_16 if series.published
     ]
     name = "simulated-election-150-155-pre-vote-on"
-    times = report.series[2].with_pre_vote
+    times = report["series"][2]["with_pre_vote"]
     assert results[name].values("max_ms") == [times.max_ms]
     assert 1e3 * records.samples(name)["0"].max() == pytest.approx(times.max_ms, abs=0.1)
 

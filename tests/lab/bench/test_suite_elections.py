@@ -8,10 +8,10 @@ import pytest
 
 from raycons.config import RaftSettings
 from raycons.errors import ClusterError
-from raycons.lab.bench.availability.failover import milliseconds
-from raycons.lab.bench.runs import FailoverReport
+from raycons.lab.bench.availability.failover import Trial, trials_measurement
+from raycons.lab.bench.measures import Phases
 from raycons.lab.bench.suite.elections import cases, etcd
-from raycons.lab.bench.suite.elections.clusters import measure_elections, summarize_round
+from raycons.lab.bench.suite.elections.clusters import measure_elections
 from raycons.lab.bench.suite.elections.timeline import failover_measurement
 from raycons.lab.bench.suite.loads.clusters import LoadRunner
 
@@ -27,17 +27,9 @@ def test_timeouts_are_varied_around_the_usual_ones() -> None:
         assert raft.heartbeat_interval_s / raft.election_timeout_s == pytest.approx(0.3)
 
 
-def report(**parts: list[float]) -> FailoverReport:
-    seconds = {f"{name}_ms": milliseconds(values) for name, values in parts.items()}
-    return FailoverReport(
-        fault="kill", trials=2, restless=1, replicas=3, storage="disk", protocol="raft",
-        transport="tcp", **seconds,
-    )  # fmt: skip
-
-
 def test_a_round_has_the_median_of_each_part() -> None:
-    split = {"detection": [0.01, 0.03], "election": [0.2, 0.2], "first_commit": [0.005, 0.007]}
-    measured = summarize_round(report(failover=[0.215, 0.237], **split))
+    first, second = Phases(0.01, 0.2, 0.005), Phases(0.03, 0.2, 0.007)
+    measured = trials_measurement([Trial(0.215, first, True), Trial(0.237, second, False)])
     assert measured.samples.tolist() == [0.215, 0.237]
     assert measured.figures == {
         "p50_ms": 226.0,
@@ -50,7 +42,9 @@ def test_a_round_has_the_median_of_each_part() -> None:
 
 
 def test_parts_that_no_member_reported_are_left_out() -> None:
-    figures = summarize_round(report(failover=[0.2, 0.3])).figures
+    figures = trials_measurement(
+        [Trial(0.2, None, False), Trial(0.3, Phases(0.1, 0.1, 0.1), False)]
+    ).figures
     assert set(figures) == {"p50_ms", "max_ms", "restless_percent"}
 
 

@@ -16,7 +16,7 @@ from raycons.lab.bench.availability.failover import RecoveryTimer, Writer
 from raycons.lab.bench.coordination import locks
 from raycons.lab.bench.coordination.limiters import steady_rate
 from raycons.lab.bench.harness.workload import closed_loop_result
-from raycons.lab.bench.keys import large, reading
+from raycons.lab.bench.keys import large, loads
 from raycons.lab.bench.suite.blocking import processes as blocking
 from raycons.lab.bench.suite.elections import timeline
 from raycons.lab.bench.suite.growth import measuring as growth
@@ -32,7 +32,7 @@ def virtual_clocks(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (large, partition, timeline):
         monkeypatch.setattr(module, "boottime", now)
     monkeypatch.setattr(locks, "perf_counter", now)
-    monkeypatch.setattr(reading, "time", SimpleNamespace(monotonic=now))
+    monkeypatch.setattr(loads, "time", SimpleNamespace(monotonic=now))
 
 
 def cluster_of(server: ModelServer) -> Any:
@@ -75,12 +75,12 @@ def test_a_blocking_process(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_reads_in_several_processes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reading, "KEYS", 1)
+    monkeypatch.setattr(loads, "KEYS", 1)
     monkeypatch.setattr(
-        reading, "client_processes", lambda cluster, part, clients, **_: part(cluster, clients)
+        loads, "client_processes", lambda cluster, part, clients, **_: part(cluster, clients)
     )
     cluster = cluster_of(ModelServer(capacity=200, stall=Stall(1.5, 3)))
-    load = run(reading.read_load(cluster, clients=4, seconds=2, value_bytes=1, processes=2))
+    load = run(loads.read_load(cluster, clients=4, seconds=2, value_bytes=1, processes=2))
     assert (load.percentile_ms(50), load.percentile_ms(100)) == pytest.approx((20, 3020), abs=6)
     assert load.operations_per_second == pytest.approx(100, abs=3)
 
@@ -96,9 +96,9 @@ def test_locks() -> None:
     cluster.lock = lock
     load: Any = {"clients": 2, "seconds": 1, "value_bytes": 1, "rounds": 2, "kills": 0}
     report = run(locks.lock_report(cluster, **load, progress=Mock()))
-    assert report.write_p50_ms.median == report.write_p99_ms.median == 20
-    assert report.lock_p50_ms.median == report.lock_p99_ms.median == 40
-    assert report.p50_ratio.median == 2
+    assert report["write_p50_ms"].median == report["write_p99_ms"].median == 20
+    assert report["lock_p50_ms"].median == report["lock_p99_ms"].median == 40
+    assert report["p50_ratio"].median == 2
 
 
 def test_a_limiter_that_stops_giving_permits() -> None:

@@ -13,10 +13,10 @@ import os
 import shutil
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-import msgspec
 import numpy as np
 import uvloop
 
@@ -29,7 +29,9 @@ from raycons.lab.bench.archive.proxy import Proxy, proxy_to
 from raycons.lab.bench.harness.arena import private_ray
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.harness.workload import summarize
-from raycons.lab.bench.runs import Spread, spread, write_load
+from raycons.lab.bench.keys.loads import write_load
+from raycons.lab.bench.runs import Figures, Report, run_case, run_cases
+from raycons.lab.bench.suite.records import spread
 from raycons.lab.chaos.losses.run import LossPlan, run_losses
 from raycons.runtime.system.own import peak_bytes, shared_bytes
 
@@ -54,37 +56,15 @@ class ArchivePlan(NamedTuple):
     size_mib: int  # of the large cluster
 
 
-class ArchiveReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The figures of the parts that were measured."""
-
-    write_ratio: Spread | None = None  # with an archive, divided by without
-    writes_per_second: Spread | None = None  # with an archive
-    map_ratio: Spread | None = None
-    lag_p50_s: float | None = None
-    lag_p99_s: float | None = None
-    write_requests_per_second: float | None = None  # under load
-    idle_write_requests_per_10_s: float | None = None
-    new_start_s: Spread | None = None  # without an archive
-    small_continue_s: Spread | None = None
-    size_mib: int | None = None
-    large_continue_s: float | None = None
-    archiver_peak_mib: int | None = None  # while it archives, or continues with, that much
-    of_which_object_store_mib: int | None = None  # pages of Ray's, which it has written to
-    repeated_s: Spread | None = None  # by each worker, after each loss
-
-
-Figures = dict[str, Any]
-
-
-def archive_report(plan: ArchivePlan, progress: Callable[[str], None]) -> ArchiveReport:
+def archive_report(plan: ArchivePlan, progress: Callable[[str], None]) -> Report:
     """Measure with a temporary MinIO; `progress` gets each part before it begins."""
-    figures: Figures = {}
+    report: Report = {}
     with minio_server() as server:
         for name, part in PARTS.items():
             if name in plan.parts:
                 progress(name)
-                figures |= part(server, plan)
-    return ArchiveReport(**figures)
+                report |= part(server, plan)
+    return report
 
 
 class _Site:
@@ -134,34 +114,36 @@ def _environment(variables: Mapping[str, str]) -> Iterator[None]:
 # --- cost -----------------------------------------------------------------------------------------
 
 
-def _cost(server: S3Server, plan: ArchivePlan) -> Figures:
-    async def measure(site: _Site) -> Figures:
+def _cost(server: S3Server, plan: ArchivePlan) -> Report:
+    async def measure(site: _Site) -> Report:
         async with (
             site.cluster("plain", None) as plain,
             site.cluster("archived", server.new_url()) as archived,
         ):
-            pair = plain, archived
-            writes = [[await _writes(it, plan.seconds) for it in pair] for _ in range(plan.rounds)]
-            maps = [[await _units(it, plan.units) for it in pair] for _ in range(plan.rounds + 1)]
+            pair = {"plain": plain, "archived": archived}
+            writing = {name: partial(_writes, it, plan.seconds) for name, it in pair.items()}
+            mapping = {name: partial(_units, it, plan.units) for name, it in pair.items()}
+            writes = await run_cases(writing, plan.rounds)
+            await run_cases(mapping, 1)  # the first map also starts the workers
+            maps = await run_cases(mapping, plan.rounds)
         return {
-            "write_ratio": spread([ours / theirs for theirs, ours in writes], 2),
-            "writes_per_second": spread([ours for _, ours in writes], 0),
-            # The first map also starts the workers.
-            "map_ratio": spread([ours / theirs for theirs, ours in maps[1:]], 2),
+            "write_ratio": writes["archived"].ratio(writes["plain"], "writes_per_second", 2),
+            **writes["archived"].spreads(writes_per_second=0),
+            "map_ratio": maps["archived"].ratio(maps["plain"], "units_per_second", 2),
         }
 
     with _site(server) as site:
         return uvloop.run(measure(site))
 
 
-async def _writes(cluster: AsyncCluster, seconds: float) -> float:
+async def _writes(cluster: AsyncCluster, seconds: float) -> Figures:
     """Writes a second. It waits for the archive afterwards, so that the next turn is alone."""
     load = await write_load(cluster, clients=CLIENTS, seconds=seconds, value_bytes=VALUE_BYTES)
     await cluster.sync()
-    return summarize(load).operations_per_second
+    return {"writes_per_second": summarize(load).operations_per_second}
 
 
-async def _units(cluster: AsyncCluster, units: int) -> float:
+async def _units(cluster: AsyncCluster, units: int) -> Figures:
     """Units a second of a map whose function does nothing."""
     began = time.perf_counter()
     batch = await cluster.map("bench", lambda number: number, range(units), bar=False)
@@ -170,7 +152,7 @@ async def _units(cluster: AsyncCluster, units: int) -> float:
     took_s = time.perf_counter() - began
     await batch.delete()
     await cluster.sync()
-    return units / took_s
+    return {"units_per_second": units / took_s}
 
 
 # --- lag ------------------------------------------------------------------------------------------
@@ -199,8 +181,8 @@ def lags_s(samples: Sequence[Sample]) -> list[float]:
     ]
 
 
-def _lag(server: S3Server, plan: ArchivePlan) -> Figures:
-    async def measure(site: _Site, proxy: Proxy) -> Figures:
+def _lag(server: S3Server, plan: ArchivePlan) -> Report:
+    async def measure(site: _Site, proxy: Proxy) -> Report:
         seconds = plan.seconds * plan.rounds
         async with site.cluster("distant", server.new_url()) as cluster:
             began = time.monotonic()
@@ -213,7 +195,7 @@ def _lag(server: S3Server, plan: ArchivePlan) -> Figures:
         return {
             "lag_p50_s": round(float(np.percentile(lags, 50)), 2),
             "lag_p99_s": round(float(np.percentile(lags, 99)), 2),
-            "write_requests_per_second": round(busy, 2),
+            "write_requests_per_second": round(busy, 2),  # under load
             "idle_write_requests_per_10_s": round(10 * idle, 2),
         }
 
@@ -238,29 +220,31 @@ async def _samples_under_load(cluster: AsyncCluster, seconds: float) -> list[Sam
 # --- continuing -----------------------------------------------------------------------------------
 
 
-def _continuing(server: S3Server, plan: ArchivePlan) -> Figures:
-    async def measure(site: _Site) -> Figures:
+def _continuing(server: S3Server, plan: ArchivePlan) -> Report:
+    async def measure(site: _Site) -> Report:
         return await _small(site, plan.rounds) | await _large(site, plan.size_mib)
 
     with _site(server) as site:
         return uvloop.run(measure(site))
 
 
-async def _small(site: _Site, rounds: int) -> Figures:
-    url, new, continued = site.server.new_url(), [], []
+async def _small(site: _Site, rounds: int) -> Report:
+    url = site.server.new_url()
     async with site.cluster("small", url) as cluster:
         results = [each async for each in await cluster.map("job", str, range(1000), bar=False)]
-    for _ in range(rounds):
+
+    async def one_round() -> Figures:
         async with site.cluster("new", None):
-            new.append(site.start_s)
+            new_s = site.start_s
         async with site.cluster("small", url) as cluster:
-            continued.append(site.start_s)
             if [each async for each in await cluster.job("job", bar=False)] != results:
                 raise ClusterError("a cluster resumed with different results")
-    return {"new_start_s": spread(new, 2), "small_continue_s": spread(continued, 2)}
+        return {"new_start_s": new_s, "small_continue_s": site.start_s}
+
+    return (await run_case(one_round, rounds)).spreads(new_start_s=2, small_continue_s=2)
 
 
-async def _large(site: _Site, size_mib: int) -> Figures:
+async def _large(site: _Site, size_mib: int) -> Report:
     url, keys = site.server.new_url(), size_mib * MIB // LARGE_VALUE_BYTES
 
     async def write(cluster: AsyncCluster, first: int) -> None:
@@ -278,8 +262,8 @@ async def _large(site: _Site, size_mib: int) -> Figures:
     return {
         "size_mib": size_mib,
         "large_continue_s": round(site.start_s, 1),
-        "archiver_peak_mib": peak // MIB,
-        "of_which_object_store_mib": shared // MIB,
+        "archiver_peak_mib": peak // MIB,  # while it archives, or continues with, that much
+        "of_which_object_store_mib": shared // MIB,  # pages of Ray's, which it has written to
     }
 
 
@@ -293,7 +277,7 @@ async def _archiver_memory(cluster: AsyncCluster) -> tuple[int, int]:
 # --- repeated work --------------------------------------------------------------------------------
 
 
-def _repeated(server: S3Server, plan: ArchivePlan) -> Figures:
+def _repeated(server: S3Server, plan: ArchivePlan) -> Report:
     # Only the map runs, and for longer than may be repeated: `sync` would wake the archiver.
     losses = LossPlan(losses=plan.rounds, parts=(), work_s=(4.0, 6.0), interrupts_starts=False)
     with scratch_directory("loss") as scratch, _environment(server.environment):
@@ -301,10 +285,10 @@ def _repeated(server: S3Server, plan: ArchivePlan) -> Figures:
         report = run_losses(settings, losses, scratch=scratch, progress=lambda done, doing: None)
     if not report.verdict:
         raise ClusterError("; ".join(each.detail for each in report.proofs if not each.holds))
-    return {"repeated_s": spread(report.repeated_s, 2)}
+    return {"repeated_s": spread(report.repeated_s, 2)}  # by each worker, after each loss
 
 
-PARTS: Mapping[str, Callable[[S3Server, ArchivePlan], Figures]] = {
+PARTS: Mapping[str, Callable[[S3Server, ArchivePlan], Report]] = {
     "cost": _cost,
     "lag": _lag,
     "continuing": _continuing,

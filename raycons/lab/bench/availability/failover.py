@@ -16,18 +16,33 @@ waiting for the next serving member, and the pace of single writes does not affe
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
 import numpy as np
 
+from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError, RayconsError
-from raycons.lab.bench.availability.faults import LeaderFaultInjector
+from raycons.lab.bench.availability.faults import FaultKind, LeaderFaultInjector
 from raycons.lab.bench.availability.phases import Interruption, split_into_phases
 from raycons.lab.bench.harness.collector import collector_paused
+from raycons.lab.bench.harness.connections import open_session
+from raycons.lab.bench.keys.loads import write_operation
 from raycons.lab.bench.measures import Phases
+from raycons.lab.bench.runs import (
+    Figures,
+    OneRound,
+    Progress,
+    Report,
+    conditions,
+    no_progress,
+    run_cases,
+)
+from raycons.lab.bench.suite.records import Result
+from raycons.lab.bench.suite.runner import Measurement
 from raycons.lab.chaos.faults import Fault
+from raycons.lab.chaos.nodes import Nodes
 from raycons.runtime.cluster.status import ClusterStatus, term_or_ballot
 from raycons.runtime.member.clock import boottime
 
@@ -38,6 +53,8 @@ WRITE_INTERVAL_S = 0.001
 MAX_UNANSWERED = 5_000  # with this many unanswered writes, the client begins no more
 TRIAL_TIMEOUT_S = 60.0
 SETTLE_S = 0.5  # how long the client writes before each fault
+VALUE_BYTES = 64
+PHASES = tuple(f"{name}_ms" for name in Phases._fields)
 
 
 class RecoveryTimer:
@@ -145,7 +162,6 @@ async def run_trials(
     faults: LeaderFaultInjector,
     *,
     count: int,
-    progress: Callable[[int], None] = lambda done: None,
 ) -> list[Trial]:
     """Inject `count` faults into the serving member, and wait for all replicas before each.
 
@@ -153,7 +169,6 @@ async def run_trials(
         write: performs write number n; raises a RayconsError if it was not acknowledged.
         faults: the kind of fault, and the cluster.
         count: the number of trials.
-        progress: called after each trial with the number of finished ones.
 
     Raises:
         ClusterError: service or a replica did not return; or the same member still serves, so the
@@ -164,7 +179,7 @@ async def run_trials(
     writing = asyncio.create_task(writer.run())
     done: list[Trial] = []
     try:
-        for trial in range(count):
+        for _ in range(count):
             settling = await faults.wait_until_ready()
             clocks = await faults.clocks(settling)
             await asyncio.sleep(SETTLE_S)
@@ -178,7 +193,7 @@ async def run_trials(
             after = await faults.wait_until_healthy()
             if _server_and_term(after) == _server_and_term(before):
                 raise ClusterError(
-                    f"trial {trial + 1}: replica {before.server} served before the fault"
+                    f"replica {before.server} served before the fault"
                     f"{f', in {term_or_ballot(before)},' if before.term else ''} and still does"
                 )
             done.append(
@@ -188,7 +203,6 @@ async def run_trials(
                     _server_and_term(settling) != _server_and_term(before),
                 )
             )
-            progress(trial + 1)
     finally:
         writing.cancel()
         await asyncio.gather(writing, return_exceptions=True)
@@ -197,3 +211,63 @@ async def run_trials(
 
 def _server_and_term(status: ClusterStatus) -> tuple[int, int]:
     return status.server, status.term
+
+
+def trials_measurement(trials: Sequence[Trial]) -> Measurement:
+    """A round's figures, with the median of each phase if the phases of all trials are known."""
+    whole = milliseconds([trial.failover_s for trial in trials])
+    figures = {"p50_ms": whole.p50, "max_ms": whole.max}
+    phases = [trial.phases for trial in trials if trial.phases is not None]
+    if len(phases) == len(trials):
+        for name, *times_s in zip(PHASES, *phases, strict=True):
+            figures[name] = milliseconds(times_s).p50
+    restless = sum(trial.restless for trial in trials) / len(trials)
+    figures["restless_percent"] = round(100 * restless, 1)
+    return Measurement(figures, np.array(whole.samples) / 1e3)
+
+
+async def failover_trials(
+    cluster: AsyncCluster, fault: FaultKind, nodes: Nodes | None = None
+) -> Callable[[int], Awaitable[Measurement]]:
+    """A function that measures a number of trials. The fault "node" needs the cluster's `nodes`."""
+    await open_session(cluster)
+    faults = LeaderFaultInjector(cluster, fault, len((await cluster.status()).members), nodes)
+    write = write_operation(cluster, VALUE_BYTES)
+
+    async def measure(count: int) -> Measurement:
+        return trials_measurement(await run_trials(write, faults, count=count))
+
+    return measure
+
+
+async def failover_report(
+    cluster: AsyncCluster,
+    nodes: Nodes | None = None,
+    *,
+    fault: FaultKind,
+    trials: int,
+    progress: Progress = no_progress,
+    peers: Mapping[str, OneRound] = {},
+) -> Report:
+    """Measure one trial in each round, alternating with those of `peers`, which return `p50_ms`."""
+    measure, status = await failover_trials(cluster, fault, nodes), await cluster.status()
+
+    async def trial() -> Figures:
+        return (await measure(1)).figures
+
+    def times(result: Result, figure: str) -> Milliseconds | None:
+        known_s = [each / 1e3 for each in result.values(figure)]
+        return milliseconds(known_s) if len(known_s) == trials else None
+
+    ours, *others = (await run_cases({"raycons": trial, **peers}, trials, progress)).values()
+    return {
+        "fault": fault,
+        "trials": trials,
+        "failover_ms": times(ours, "p50_ms"),
+        **{name: times(ours, name) for name in PHASES},  # None if unknown
+        # The trials before which the leader changed without a fault.
+        "restless": sum(map(bool, ours.values("restless_percent"))),
+        **conditions(status),
+        "replicas": len(status.members),
+        **{f"{each.case.name}_failover_ms": times(each, "p50_ms") for each in others},
+    }

@@ -5,17 +5,17 @@ section 9.3 (extended version), which has none for some curves. To measure the e
 members, see `failover.py` and `phases.py`.
 """
 
-import datetime
-from collections.abc import Callable, Mapping
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 import msgspec
 import numpy as np
 
-from raycons.lab.bench.suite.environment import describe_environment
-from raycons.lab.bench.suite.plan import Plan, PlannedCase
-from raycons.lab.bench.suite.records import Case, Result, ResultStore, Round, Samples
-from raycons.lab.bench.suite.runner import SIMULATED, begin_suite, utc_now
+from raycons.errors import BadArgument
+from raycons.lab.bench.runs import Progress, Report, no_progress, without_loop
+from raycons.lab.bench.suite.plan import PlannedCase
+from raycons.lab.bench.suite.records import Case, MemoryStore, Result, ResultStore, Round, Samples
+from raycons.lab.bench.suite.runner import SIMULATED, Measurement, extend_suite, run_rounds
 from raycons.lab.simulation.elections import TRIAL_TIMEOUT_S, Timeouts, times_without_leader
 
 RAYCONS = "raycons, Raft"
@@ -68,75 +68,86 @@ class Times(msgspec.Struct, frozen=True, kw_only=True):
         return {name: getattr(self, name) for name in self.__struct_fields__ if name != "trials"}
 
 
-class SeriesReport(msgspec.Struct, frozen=True, kw_only=True):
-    """One series, with the results of the paper and of raycons."""
+class SimulatedCase(PlannedCase, frozen=True, kw_only=True):
+    """A series, with or without pre-vote."""
 
-    timeouts_ms: str
-    without_pre_vote: Times
-    with_pre_vote: Times
-    published: Mapping[str, float]  # from the paper, whose implementation had no pre-vote
+    series: Series
+    pre_vote: bool
+    trials: int  # in each round
 
-
-class ElectionsReport(msgspec.Struct, frozen=True, kw_only=True):
-    """All series. A trial that ended without a leader counts with its full duration."""
-
-    series: tuple[SeriesReport, ...]
-    given_up_after_ms: float
+    @property
+    def settings(self) -> dict[str, int | float]:
+        """The number of elections in a round, as a setting."""
+        return {"trials": self.trials}
 
 
 def elections_report(
-    trials: int,
-    records: ResultStore | None = None,
-    progress: Callable[[int], None] = lambda done: None,
-) -> ElectionsReport:
+    trials: int, records: ResultStore | None = None, progress: Progress = no_progress
+) -> Report:
     """Simulate every series with `trials` trials, with and without pre-vote.
 
     Args:
         trials: the number for each series; a tenth of that for 150-150.
         records: where to save each finished series. An existing series with as many trials gets
             another round, with other seeds.
-        progress: called after each trial with the number of finished ones, of `planned_trials`.
+        progress: called after each trial.
 
     Raises:
         BadArgument: `records` cannot be written, or holds something else or another number of
             trials.
     """
-    kept = None if records is None else _SavedSeries(records, trials)
-    done = 0
+    cases = [*_planned_cases(trials)]
+    simulated = [each for each in cases if isinstance(each, SimulatedCase)]
+    total, times = sum(each.trials for each in simulated), dict[tuple[str, bool], Times]()
 
-    def measure(series: Series, pre_vote: bool) -> Times:
-        nonlocal done
-        count, before = series.trials(trials), done
+    async def measure(planned: PlannedCase, number: int) -> Measurement:
+        assert isinstance(planned, SimulatedCase)
+        series, before = planned.series, sum(each.trials for each in times.values())
         samples = times_without_leader(
             Timeouts(series.least_ms / 1e3, series.most_ms / 1e3),
-            pre_vote=pre_vote,
-            trials=count,
-            first_seed=0 if kept is None else count * kept.rounds(series, pre_vote),
-            progress=lambda now: progress(before + now),
+            pre_vote=planned.pre_vote,
+            trials=planned.trials,
+            first_seed=number * planned.trials,
+            progress=lambda done: progress(before + done, total),
         )
-        done += count
-        times = sum_up(samples)
-        if kept is not None:
-            kept.add(series, pre_vote, times, samples)
-        return times
+        times[series.name, planned.pre_vote] = found = sum_up(samples)
+        return Measurement(found.figures(), samples)
 
-    return ElectionsReport(
-        series=tuple(
-            SeriesReport(
-                timeouts_ms=series.name,
-                without_pre_vote=measure(series, pre_vote=False),
-                with_pre_vote=measure(series, pre_vote=True),
-                published=series.published,
-            )
+    if records is not None:
+        extend_suite(records, SIMULATED, cases)
+        for series in (each for each in FIGURE_16 if each.published):
+            published = Round(at_s=0.0, figures=series.published)
+            records.save(Result(case=case_of(series, False, PAPER), rounds=(published,)))
+    store = records or MemoryStore()
+    held = ((store.result(each.case.name), each) for each in simulated)
+    rounds: list[tuple[int, PlannedCase]] = [
+        (len(result.rounds) if result else 0, each) for result, each in held
+    ]
+    without_loop(run_rounds(rounds, store, measure, progress=lambda done, name: None))
+    for each in simulated:
+        if (result := store.result(each.case.name)) and result.problem:
+            raise BadArgument(result.problem)
+    return {
+        "series": [
+            {
+                "timeouts_ms": series.name,
+                "without_pre_vote": times[series.name, False],
+                "with_pre_vote": times[series.name, True],
+                "published": series.published,  # the paper's implementation had no pre-vote
+            }
             for series in FIGURE_16
-        ),
-        given_up_after_ms=TRIAL_TIMEOUT_S * 1e3,
-    )
+        ],
+        "given_up_after_ms": TRIAL_TIMEOUT_S * 1e3,  # a trial without a leader counts as this long
+    }
 
 
-def planned_trials(trials: int) -> int:
-    """The total number of trials for a report with `trials` in each series."""
-    return sum(2 * series.trials(trials) for series in FIGURE_16)
+def _planned_cases(trials: int) -> Iterator[PlannedCase]:
+    for series in FIGURE_16:
+        for pre_vote in (False, True):
+            case, count = case_of(series, pre_vote), series.trials(trials)
+            yield SimulatedCase(case=case, series=series, pre_vote=pre_vote, trials=count)
+            if series.published and not pre_vote:
+                yield PlannedCase(case=case_of(series, pre_vote, PAPER))
 
 
 def sum_up(samples: Samples) -> Times:
@@ -154,59 +165,6 @@ def sum_up(samples: Samples) -> Times:
         p99_ms=float(p99),
         max_ms=float(most),
     )
-
-
-class SimulatedCase(PlannedCase, frozen=True, kw_only=True):
-    """A series, with or without pre-vote."""
-
-    trials: int  # in each round
-
-    @property
-    def settings(self) -> dict[str, int | float]:
-        """The number of elections in a round, as a setting."""
-        return {"trials": self.trials}
-
-
-class _SavedSeries:
-    """The saved series in a suite's directory."""
-
-    def __init__(self, records: ResultStore, trials: int) -> None:
-        self._records = records
-        cases: list[PlannedCase] = []
-        for series in FIGURE_16:
-            count = series.trials(trials)
-            cases.append(SimulatedCase(case=case_of(series, pre_vote=False), trials=count))
-            if series.published:
-                cases.append(PlannedCase(case=case_of(series, pre_vote=False, subject=PAPER)))
-            cases.append(SimulatedCase(case=case_of(series, pre_vote=True), trials=count))
-        held = records.suite()  # its profile does not matter
-        profile = SIMULATED if held is None else held.profile
-        # The simulation needs only this host, but a suite to extend may come from several.
-        environment = describe_environment(1 if held is None else held.environment.machines)
-        suite = begin_suite(
-            records, Plan(profile=profile, cases=tuple(cases), rounds=1), environment
-        )
-        self._started = datetime.datetime.fromisoformat(suite.started)
-        for series in FIGURE_16:
-            if series.published:
-                case = case_of(series, pre_vote=False, subject=PAPER)
-                published = Round(at_s=0.0, figures=series.published)
-                records.save(Result(case=case, rounds=(published,)))
-
-    def rounds(self, series: Series, pre_vote: bool) -> int:
-        """The number of saved rounds."""
-        held = self._records.result(case_of(series, pre_vote).name)
-        return len(held.rounds) if held is not None else 0
-
-    def add(self, series: Series, pre_vote: bool, times: Times, samples: Samples) -> None:
-        """Save another round."""
-        case = case_of(series, pre_vote)
-        held = self._records.result(case.name)
-        at_s = (utc_now() - self._started).total_seconds()
-        taken = Round(at_s=round(at_s, 3), figures=times.figures())
-        rounds = (*(held.rounds if held is not None else ()), taken)
-        settings = {"trials": len(samples)}
-        self._records.save(Result(case=case, settings=settings, rounds=rounds), samples)
 
 
 def case_of(series: Series, pre_vote: bool, subject: str = RAYCONS) -> Case:

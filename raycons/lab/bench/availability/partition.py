@@ -23,7 +23,7 @@ from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError, RayconsError
 from raycons.lab.bench.availability.partitioned_transport import PartitionedClientTransport
 from raycons.lab.bench.harness.collector import collector_paused
-from raycons.lab.bench.keys.reading import ReadFreshness
+from raycons.lab.bench.keys.loads import ReadFreshness
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.connection import find_live_members, serving_members, transport_to

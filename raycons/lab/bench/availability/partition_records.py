@@ -1,12 +1,10 @@
 """Keeps the requests around a partition in a suite's directory, from which a report draws them."""
 
-import datetime
-
 from raycons.lab.bench.availability.partition import SIDES, WRITES, CapReport, Cut, read_levels
-from raycons.lab.bench.suite.environment import describe_environment
-from raycons.lab.bench.suite.plan import Plan, PlannedCase
-from raycons.lab.bench.suite.records import Case, Result, ResultStore, Round
-from raycons.lab.bench.suite.runner import begin_suite, utc_now
+from raycons.lab.bench.runs import save_round
+from raycons.lab.bench.suite.plan import PlannedCase
+from raycons.lab.bench.suite.records import Case, ResultStore
+from raycons.lab.bench.suite.runner import Measurement, extend_suite
 
 PROFILE = "cap"
 
@@ -29,25 +27,16 @@ def begin_records(path: str, *, seconds: float, rate: float, max_lag_s: float) -
     Raises BadArgument if the directory holds something else.
     """
     records = ResultStore(path)
-    held = records.suite()
-    cases = tuple(
-        PartitionCase(case=case_of(side, level), most_rounds=1, seconds=seconds, rate=rate)
-        for side in SIDES
-        for level in (WRITES, *read_levels(max_lag_s))
-    )
-    profile = PROFILE if held is None else held.profile
-    machines = 1 if held is None else held.environment.machines
-    begin_suite(
-        records, Plan(profile=profile, cases=cases, rounds=1), describe_environment(machines)
+    levels = WRITES, *read_levels(max_lag_s)
+    extend_suite(
+        records, PROFILE, (_case(side, it, seconds, rate) for side in SIDES for it in levels)
     )
     return records
 
 
 def save_results(records: ResultStore, report: CapReport, cut: Cut) -> None:
     """Write the requests and figures of each client; they replace those of an earlier partition."""
-    suite = records.suite()
-    assert suite is not None
-    at_s = (utc_now() - datetime.datetime.fromisoformat(suite.started)).total_seconds()
+    measured = []
     for line, served in zip(cut.lines, report.served, strict=True):
         answered = served.answered_percent
         figures = {
@@ -59,17 +48,18 @@ def save_results(records: ResultStore, report: CapReport, cut: Cut) -> None:
             "healed_at_s": round(cut.healed_s, 3),
         }
         known = {name: value for name, value in figures.items() if value is not None}
-        taken = Round(at_s=round(at_s, 3), figures=known)
-        settings = {"seconds": report.seconds, "requests_per_second": report.requests_per_second}
-        result = Result(case=case_of(line.side, line.level), settings=settings, rounds=(taken,))
-        records.save(result, line.answers)
+        planned = _case(line.side, line.level, report.seconds, report.requests_per_second)
+        if records.result(planned.case.name):
+            records.remove(planned.case.name)
+        measured.append((planned, Measurement(known, line.answers)))
+    save_round(records, measured)
 
 
-def case_of(side: str, level: str) -> Case:
-    """The case of one client."""
-    return Case(
+def _case(side: str, level: str, seconds: float, rate: float) -> PartitionCase:
+    case = Case(
         name=f"partition-{side}-{level.replace('=', '-').replace('_', '-')}",
         family="partition",
         subject="raycons",
         parameters={"side": side, "level": level},
     )
+    return PartitionCase(case=case, seconds=seconds, rate=rate)

@@ -1,18 +1,17 @@
 """Measures how many permits a second a limiter gives to several processes, and how fast one."""
 
+import itertools
 import time
-from typing import Any
 
-import msgspec
 import numpy as np
-import ray
 from numpy.typing import NDArray
 
 import raycons
 from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.collector import collector_paused
-from raycons.lab.bench.harness.placement import on_this_node
-from raycons.lab.bench.runs import Progress, Spread, spread
+from raycons.lab.bench.harness.processes import ProcessPool
+from raycons.lab.bench.measures import percentile_ms
+from raycons.lab.bench.runs import Figures, Progress, Report, run_case
 from raycons.runtime.member.clock import boottime
 
 WINDOW_S = 1.0
@@ -21,20 +20,6 @@ SEQUENTIAL_CALLS = 200
 SEQUENTIAL_GAP_S = 0.005
 
 Times = NDArray[np.float64]  # for each permit, when its call began and when it returned
-
-
-class LimiterReport(msgspec.Struct, frozen=True, kw_only=True):
-    """The median of the rounds, with its range."""
-
-    permits_per_second: Spread  # while all processes want more
-    most_in_a_window: int  # of all rounds: calls that began and returned within one second
-    permits_per_commit: Spread
-    lone_p50_ms: Spread  # of one process that takes a permit every 5 ms
-    lone_p99_ms: Spread
-    limit: int
-    processes: int
-    seconds: float  # of each round
-    rounds: int
 
 
 class LimiterClient:
@@ -108,40 +93,40 @@ async def limiter_report(
     seconds: float,
     rounds: int,
     progress: Progress,
-) -> LimiterReport:
+) -> Report:
     """In each round, all processes take what they can; then one takes a few permits alone."""
-    kind: Any = ray.remote(**on_this_node())(LimiterClient)
-    takers = [kind.remote(cluster.name, limit) for _ in range(processes)]
-    for each in takers:
-        await each.ready.remote()
-    rates, shares, lone_ms, most = [], [], [], 0
-    for number in range(rounds):
-        before = await _commit_index(cluster)
+    numbers = itertools.count()
+
+    async def one_round() -> Figures:
+        number, before = next(numbers), await _commit_index(cluster)
         begin = boottime() + START_DELAY_S
-        taking = [
-            each.saturate.remote(f"bench/{number}", begin, begin + seconds) for each in takers
-        ]
-        times = np.concatenate([await each for each in taking])
-        rates.append(steady_rate(np.sort(times[:, 1]), limit, seconds))
-        shares.append(len(times) / max(1, await _commit_index(cluster) - before))
-        most = max(most, max_in_window(times, WINDOW_S))
-        lone_ms.append(np.array(await takers[0].lone.remote(f"bench/lone/{number}")) * 1e3)
-        progress(number + 1)
-    for each in takers:
-        ray.kill(each)
-    if most > limit:
+        times = np.concatenate(
+            await pool.call("saturate", f"bench/{number}", begin, begin + seconds)
+        )
+        commits = max(1, await _commit_index(cluster) - before)
+        lone_s = await pool.in_use[0].call("lone", f"bench/lone/{number}")
+        return {
+            "permits_per_second": steady_rate(np.sort(times[:, 1]), limit, seconds),
+            "in_a_window": max_in_window(times, WINDOW_S),
+            "permits_per_commit": len(times) / commits,
+            **{f"lone_p{at}_ms": percentile_ms(lone_s, at) for at in (50, 99)},
+        }
+
+    with ProcessPool(LimiterClient, cluster.name, limit) as pool:
+        pool.use_local_actors(processes)
+        await pool.connect("ready", [()] * processes)
+        result = await run_case(one_round, rounds, progress)
+    if (most := max(result.values("in_a_window"))) > limit:
         raise AssertionError(f"{most} permits were taken in one second; the limit is {limit}")
-    return LimiterReport(
-        permits_per_second=spread(rates, 0),
-        most_in_a_window=most,
-        permits_per_commit=spread(shares, 1),
-        lone_p50_ms=spread([float(np.percentile(each, 50)) for each in lone_ms]),
-        lone_p99_ms=spread([float(np.percentile(each, 99)) for each in lone_ms]),
-        limit=limit,
-        processes=processes,
-        seconds=seconds,
-        rounds=rounds,
-    )
+    return {
+        **result.spreads(permits_per_second=0),
+        "most_in_a_window": most,
+        **result.spreads(permits_per_commit=1, lone_p50_ms=3, lone_p99_ms=3),
+        "limit": limit,
+        "processes": processes,
+        "seconds": seconds,
+        "rounds": rounds,
+    }
 
 
 async def _commit_index(cluster: AsyncCluster) -> int:

@@ -1,45 +1,15 @@
 """Measures how long it takes to acquire and release a lock, and to get that of a killed holder."""
 
+from functools import partial
 from time import perf_counter
-from typing import NamedTuple
-
-import msgspec
-import numpy as np
 
 from raycons.aio import AsyncCluster
-from raycons.lab.bench.availability.failover import Milliseconds, milliseconds
+from raycons.lab.bench.availability.failover import milliseconds
 from raycons.lab.bench.coordination.handover import measure_handovers
 from raycons.lab.bench.harness.workload import closed_loop
-from raycons.lab.bench.keys.reading import KEYS, WARM_UP_S
-from raycons.lab.bench.runs import Progress, Spread, spread, write_operation
-
-
-class LockReport(msgspec.Struct, frozen=True, kw_only=True):
-    """Uncontended locks compared with writes, and handovers after `kill -9`."""
-
-    # To acquire and release a lock. Each figure is the median of the rounds, with its range.
-    lock_p50_ms: Spread
-    lock_p99_ms: Spread
-    write_p50_ms: Spread
-    write_p99_ms: Spread
-    p50_ratio: Spread  # the locks' median latency divided by that of the writes in the same round
-    handover_ms: Milliseconds | None  # from the kill until the next process has the lock
-    kills: int
-    clients: int
-    rounds: int
-    seconds: float  # of each round
-    value_bytes: int  # of the writes
-    replicas: int
-    storage: str
-    protocol: str
-    transport: str
-
-
-class _Round(NamedTuple):
-    """The latencies of one round."""
-
-    writes_s: list[float]
-    locks_s: list[float]
+from raycons.lab.bench.keys.loads import KEYS, WARM_UP_S, write_operation
+from raycons.lab.bench.measures import percentile_ms
+from raycons.lab.bench.runs import Figures, Progress, Report, conditions, run_case
 
 
 async def lock_report(
@@ -51,43 +21,31 @@ async def lock_report(
     rounds: int,
     kills: int,
     progress: Progress,
-) -> LockReport:
-    """Compare locks with writes, then kill holders one by one."""
-    await _round(cluster, clients, WARM_UP_S, value_bytes)
-    taken = []
-    for number in range(rounds):
-        taken.append(await _round(cluster, clients, seconds, value_bytes))
-        progress(number + 1)
+) -> Report:
+    """Compare uncontended locks with writes, then kill holders one by one."""
+    one_round = partial(_round, cluster, clients, value_bytes)
+    await one_round(WARM_UP_S)
+    result = await run_case(partial(one_round, seconds), rounds, progress)
     took_s = await measure_handovers(cluster, kills) if kills else []
-    status = await cluster.status()
-    writes_s, locks_s = zip(*taken, strict=True)
-    return LockReport(
-        lock_p50_ms=_percentile(locks_s, 50),
-        lock_p99_ms=_percentile(locks_s, 99),
-        write_p50_ms=_percentile(writes_s, 50),
-        write_p99_ms=_percentile(writes_s, 99),
-        p50_ratio=spread(
-            [float(np.median(one.locks_s) / np.median(one.writes_s)) for one in taken]
-        ),
-        handover_ms=milliseconds(took_s) if took_s else None,
-        kills=kills,
-        clients=clients,
-        rounds=rounds,
-        seconds=seconds,
-        value_bytes=value_bytes,
-        replicas=len(status.voters),
-        storage=status.storage,
-        protocol=status.protocol,
-        transport=status.transport,
-    )
+    return {
+        **result.spreads(lock_p50_ms=3, lock_p99_ms=3, write_p50_ms=3, write_p99_ms=3, p50_ratio=3),
+        # From the kill until the next process has the lock.
+        "handover_ms": milliseconds(took_s) if took_s else None,
+        "kills": kills,
+        "clients": clients,
+        "rounds": rounds,
+        "seconds": seconds,
+        "value_bytes": value_bytes,
+        **conditions(await cluster.status()),
+    }
 
 
-async def _round(cluster: AsyncCluster, clients: int, seconds: float, value_bytes: int) -> _Round:
+async def _round(cluster: AsyncCluster, clients: int, value_bytes: int, seconds: float) -> Figures:
     """In turns, each client writes, and acquires and releases a lock of its own.
 
     The two alternate because the host's speed changes within seconds.
     """
-    taken = _Round([], [])
+    writes_s, locks_s = [], []
     write = write_operation(cluster, value_bytes)
 
     async def both(number: int) -> None:
@@ -96,12 +54,12 @@ async def _round(cluster: AsyncCluster, clients: int, seconds: float, value_byte
         written = perf_counter()
         async with cluster.lock(f"bench/{number % max(KEYS, clients)}"):
             pass
-        taken.writes_s.append(written - begun)
-        taken.locks_s.append(perf_counter() - written)
+        writes_s.append(written - begun)
+        locks_s.append(perf_counter() - written)
 
     await closed_loop(both, clients=clients, seconds=seconds, warm_up_s=0)
-    return taken
-
-
-def _percentile(rounds: tuple[list[float], ...], percent: float) -> Spread:
-    return spread([float(np.percentile(latencies_s, percent)) * 1e3 for latencies_s in rounds])
+    return {
+        **{f"lock_p{at}_ms": percentile_ms(locks_s, at) for at in (50, 99)},
+        **{f"write_p{at}_ms": percentile_ms(writes_s, at) for at in (50, 99)},
+        "p50_ratio": percentile_ms(locks_s, 50) / percentile_ms(writes_s, 50),
+    }

@@ -6,49 +6,27 @@ also measured with one put between its phases, which shows what a durable decisi
 
 import asyncio
 import itertools
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any
 
-import msgspec
 import psycopg
 
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.features.transactions.listing import left_open
 from raycons.lab.bench.databases.postgres import PostgresServer
-from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
-from raycons.lab.bench.keys.reading import WARM_UP_S
-from raycons.lab.bench.runs import Progress, Spread, spread
+from raycons.lab.bench.harness.workload import closed_loop
+from raycons.lab.bench.keys.loads import WARM_UP_S
+from raycons.lab.bench.runs import Figures, Progress, Report, run_cases
+from raycons.lab.bench.suite.records import Result, spread
 
 Connection = psycopg.AsyncConnection[Any]
 Transfer = Callable[[Connection, Connection, int], Awaitable[None]]  # the servers, an account
 
 CHANGE = "UPDATE accounts SET n = n + %s WHERE id = %s"
 DECISION = "bench/transfers/decision"
-
-
-class TransferFigures(msgspec.Struct, frozen=True, kw_only=True):
-    """Transfers by a number of clients, each with an account of its own on both servers."""
-
-    clients: int
-    p50_ratio: Spread  # the median latency with raycons divided by that without
-    with_put_ratio: Spread  # the same for plain two-phase commit with one put between its phases
-    raycons_p50_ms: Spread
-    plain_p50_ms: Spread
-    raycons_per_second: Spread
-    plain_per_second: Spread
-
-
-class TransferReport(msgspec.Struct, frozen=True, kw_only=True):
-    """Two-phase commit with and without a decision that outlives its program, in turns."""
-
-    transfers: tuple[TransferFigures, ...]
-    rounds: int
-    seconds: float  # of each measurement
-    replicas: int
-    storage: str
 
 
 async def transfer_report(
@@ -59,8 +37,8 @@ async def transfer_report(
     seconds: float,
     rounds: int,
     progress: Progress,
-) -> TransferReport:
-    """Measure transfers with each number of clients.
+) -> Report:
+    """Measure transfers with each number of clients. Each has an account on both servers.
 
     Short turns suit a host with other work, whose speed changes within seconds.
     """
@@ -89,8 +67,8 @@ async def transfer_report(
             await connection.tpc_commit()
 
     with_put = partial(by_hand, between=lambda: kv.put(DECISION, b"commit"))
-    ways: tuple[Transfer, ...] = by_hand, with_put, by_raycons
-    found: list[TransferFigures] = []
+    ways: dict[str, Transfer] = {"plain": by_hand, "with put": with_put, "raycons": by_raycons}
+    found = []
     for count in clients:
         async with AsyncExitStack() as stack:
             pairs = [
@@ -103,21 +81,18 @@ async def transfer_report(
             await _create(pairs[0], count)
             for transfer in (by_hand, by_raycons):
                 await _load(transfer, pairs, WARM_UP_S)
-            taken = []
-            for number in range(rounds):
-                taken.append([await _load(way, pairs, seconds) for way in ways])
-                progress(len(found) * rounds + number + 1)
-        found.append(_transfers(count, taken))
+            cases = {name: partial(_load, way, pairs, seconds) for name, way in ways.items()}
+            found.append(_transfers(count, await run_cases(cases, rounds, progress)))
     await kv.delete(DECISION)
     await left_open(cluster.name)  # deletes the last decisions, while their servers can confirm
     status = await cluster.status()
-    return TransferReport(
-        transfers=tuple(found),
-        rounds=rounds,
-        seconds=seconds,
-        replicas=len(status.voters),
-        storage=status.storage,
-    )
+    return {
+        "transfers": found,
+        "rounds": rounds,
+        "seconds": seconds,  # of each measurement
+        "replicas": len(status.voters),
+        "storage": status.storage,
+    }
 
 
 async def _create(connections: Sequence[Connection], accounts: int) -> None:
@@ -132,7 +107,7 @@ async def _create(connections: Sequence[Connection], accounts: int) -> None:
 
 async def _load(
     transfer: Transfer, pairs: Sequence[Sequence[Connection]], seconds: float
-) -> ClosedLoopResult:
+) -> Figures:
     free: asyncio.LifoQueue[int] = asyncio.LifoQueue()
     for account in range(len(pairs)):
         free.put_nowait(account)
@@ -143,22 +118,18 @@ async def _load(
         await transfer(left, right, account + 1)
         free.put_nowait(account)
 
-    return await closed_loop(one, clients=len(pairs), seconds=seconds, warm_up_s=0)
+    load = await closed_loop(one, clients=len(pairs), seconds=seconds, warm_up_s=0)
+    return {"p50_ms": load.percentile_ms(50), "per_second": load.operations_per_second}
 
 
-def _transfers(clients: int, taken: Sequence[Sequence[ClosedLoopResult]]) -> TransferFigures:
-    plain, with_put, ours = zip(*taken, strict=True)
-
-    def ratio(loads: Sequence[ClosedLoopResult]) -> Spread:
-        turns = zip(loads, plain, strict=True)
-        return spread([one.percentile_ms(50) / base.percentile_ms(50) for one, base in turns])
-
-    return TransferFigures(
-        clients=clients,
-        p50_ratio=ratio(ours),
-        with_put_ratio=ratio(with_put),
-        raycons_p50_ms=spread([each.percentile_ms(50) for each in ours]),
-        plain_p50_ms=spread([each.percentile_ms(50) for each in plain]),
-        raycons_per_second=spread([each.operations_per_second for each in ours], 0),
-        plain_per_second=spread([each.operations_per_second for each in plain], 0),
-    )
+def _transfers(clients: int, results: Mapping[str, Result]) -> Report:
+    return {
+        "clients": clients,
+        "p50_ratio": results["raycons"].ratio(results["plain"], "p50_ms"),
+        "with_put_ratio": results["with put"].ratio(results["plain"], "p50_ms"),
+        **{
+            f"{name}_{figure}": spread(results[name].values(figure), digits)
+            for figure, digits in {"p50_ms": 3, "per_second": 0}.items()
+            for name in ("raycons", "plain")
+        },
+    }

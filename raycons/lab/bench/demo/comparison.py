@@ -14,14 +14,13 @@ from msgspec.structs import replace
 from raycons.aio import AsyncCluster
 from raycons.config import Roles
 from raycons.errors import ClusterError
+from raycons.lab.bench.availability.failover import failover_trials
 from raycons.lab.bench.availability.faults import FaultKind
 from raycons.lab.bench.demo.time_slices import SlicedLoads
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
-from raycons.lab.bench.runs import failover_report
 from raycons.lab.bench.suite.elections.cases import ElectionCase, election_case
-from raycons.lab.bench.suite.elections.clusters import summarize_round
 from raycons.lab.bench.suite.environment import describe_environment
 from raycons.lab.bench.suite.loads.cases import LoadCase, closed_loop_case, with_duration
 from raycons.lab.bench.suite.loads.clusters import LoadRunner
@@ -118,10 +117,9 @@ async def _measure_faults(
         with _recorded_clients(prefix=f"{planned.fault}-{number}/") as clients:
             try:
                 async with _running(clients, cluster):
-                    report = await failover_report(cluster, fault=planned.fault, count=1)
+                    return await (await failover_trials(cluster, planned.fault))(1)
             finally:  # a protocol that loses writes may also crash its members
                 histories.setdefault(planned.setup, []).append(await clients.check_history())
-        return summarize_round(report)
 
     await _alternate(plan, "fault", records, measure)
     return {setup: _check(setup, found) for setup, found in histories.items()}

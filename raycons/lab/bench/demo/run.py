@@ -26,7 +26,7 @@ from raycons.lab.bench.demo.results import save_results
 from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
 from raycons.lab.bench.harness.workload import LoadReport, summarize
-from raycons.lab.bench.runs import write_load, write_operation
+from raycons.lab.bench.keys.loads import write_load, write_operation
 from raycons.lab.bench.suite.elections.timeline import record_acknowledgements
 from raycons.lab.bench.suite.environment import describe_environment
 from raycons.lab.bench.suite.records import ResultStore

@@ -5,11 +5,11 @@ The time begins with the call, when Ray and the cluster run, and includes the st
 
 import contextlib
 from collections.abc import Callable, Sequence
+from functools import partial
 from importlib.util import find_spec
 from pydoc_data.topics import topics
 from typing import Any, NamedTuple
 
-import msgspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.fs
@@ -20,7 +20,7 @@ from raycons.lab.bench.archive.proxy import proxy_to
 from raycons.lab.bench.files import site
 from raycons.lab.bench.files.functions import Lengths, Model, Vectors
 from raycons.lab.bench.files.program import WORKERS, Place, RayDataSettings, Run, System
-from raycons.lab.bench.runs import Progress, Spread, spread
+from raycons.lab.bench.runs import Figures, Progress, Report, run_blocking_cases
 
 MB = 1e6
 LARGE_ROW_BYTES = 2000
@@ -30,42 +30,10 @@ BUCKET_LATENCY_S = 0.03
 MIN_WORDS = 10  # of a paragraph; shorter ones are headings and code
 
 
-class Turn(NamedTuple):
-    """The figures of one system in one round."""
-
-    seconds: float  # of the last run
-    worker_mb: float  # the peak of the largest process that runs tasks or an actor
-    program_mb: float
-    bytes_per_shard: float | None  # of the job's keys and values in the cluster, at its end
-    repeated_s: float | None = None  # by each worker
-
-
-class Contender(msgspec.Struct, frozen=True, kw_only=True):
-    """One system. Each figure is the median of the rounds, with its range; see `Turn`."""
-
-    name: System
-    seconds: Spread
-    ratio: Spread  # this time divided by that of `map_batches` in the same round
-    worker_mb: Spread
-    program_mb: Spread
-    bytes_per_shard: Spread | None
-    repeated_s: Spread | None
-
-
-class FilesReport(msgspec.Struct, frozen=True, kw_only=True):
-    """A job, by `map_batches` first."""
-
-    case: str
-    rows: int
-    minio: bool
-    rounds: int
-    contenders: list[Contender]
-
-
 class Case(NamedTuple):
     """A job, and how it is measured."""
 
-    measure: Callable[[System, Place, Run, int], Turn]
+    measure: Callable[[System, Place, Run, int], Figures]
     run: Run
     texts: Callable[[Any], Any]  # for these ids
     rows: int  # unless the user chooses
@@ -80,74 +48,76 @@ def files_report(
     minio: bool,
     rounds: int,
     progress: Progress,
-) -> FilesReport:
+) -> Report:
     """Measure some rounds; raises ClusterError if an output lacks a row, or has one twice."""
     case = CASES[name]
     if isinstance(case.run.function, Model) and find_spec("sentence_transformers") is None:
         raise BadArgument(f"--case {name} needs a model: pip install sentence-transformers")
     rows, minio = rows or case.rows, minio or case.measure is _with_latency
     files = min(case.files or -(-rows // ROWS_OF_SMALL_FILE), rows)
-    taken: dict[System, list[Turn]] = {system: [] for system in systems}
+
+    def one_round(system: System) -> Figures:
+        with site.new_place(server) as place:
+            for number, ids in enumerate(np.array_split(np.arange(rows), files)):
+                site.write_input(place, number, ids, case.texts(ids))
+            return case.measure(system, place, case.run, rows)
+
     with minio_server() if minio else contextlib.nullcontext() as server:
-        for done in range(rounds):
-            for system in systems:
-                with site.new_place(server) as place:
-                    for number, ids in enumerate(np.array_split(np.arange(rows), files)):
-                        site.write_input(place, number, ids, case.texts(ids))
-                    taken[system].append(case.measure(system, place, case.run, rows))
-            progress(done + 1)
-    contenders = [_contender(system, taken[system], taken[systems[0]]) for system in systems]
-    return FilesReport(case=name, rows=rows, minio=minio, rounds=rounds, contenders=contenders)
+        results = run_blocking_cases(
+            {it: partial(one_round, it) for it in systems}, rounds, progress
+        )
+    contenders = [
+        {
+            "name": system,
+            **result.spreads(seconds=2),
+            "ratio": result.ratio(results[systems[0]], "seconds", 2),
+            **result.spreads(worker_mb=0, program_mb=0, bytes_per_shard=0, repeated_s=2),
+        }
+        for system, result in results.items()
+    ]
+    return {"case": name, "rows": rows, "minio": minio, "rounds": rounds, "contenders": contenders}
 
 
-def _contender(system: System, turns: Sequence[Turn], ours: Sequence[Turn]) -> Contender:
-    stored = [each.bytes_per_shard for each in turns if each.bytes_per_shard is not None]
-    repeated = [each.repeated_s for each in turns if each.repeated_s is not None]
-    return Contender(
-        name=system,
-        seconds=spread([each.seconds for each in turns], 2),
-        ratio=spread([it.seconds / own.seconds for it, own in zip(turns, ours, strict=True)], 2),
-        worker_mb=spread([each.worker_mb for each in turns], 0),
-        program_mb=spread([each.program_mb for each in turns], 0),
-        bytes_per_shard=spread(stored, 0) if stored else None,
-        repeated_s=spread(repeated, 2) if repeated else None,
-    )
-
-
-def _complete(program: site.Program, system: System, place: Place, run: Run, rows: int) -> Turn:
+def _complete(program: site.Program, system: System, place: Place, run: Run, rows: int) -> Figures:
     outcome = program.run(place, run)
     if outcome.error:
         raise ClusterError(f"the {system} job failed: {outcome.error}")
     site.check_each_row_once(place, system, rows)
-    stored = None
-    if system == "map_batches":
+    stored = {}
+    if system == "map_batches":  # the job's keys and values in the cluster, at its end
         found = place.filesystem().get_file_info(pyarrow.fs.FileSelector(f"{place.root}/out"))
-        stored = program.stored_bytes() / sum(each.extension == "parquet" for each in found)
-    return Turn(outcome.seconds, program.worker_peak_bytes / MB, program.peak_bytes / MB, stored)
+        shards = sum(each.extension == "parquet" for each in found)
+        stored["bytes_per_shard"] = program.stored_bytes() / shards
+    return {
+        "seconds": outcome.seconds,
+        "worker_mb": program.worker_peak_bytes / MB,  # of the largest that runs tasks or an actor
+        "program_mb": program.peak_bytes / MB,
+        **stored,
+    }
 
 
-def _once(system: System, place: Place, run: Run, rows: int) -> Turn:
+def _once(system: System, place: Place, run: Run, rows: int) -> Figures:
     with site.new_program(system, place.server) as program:
         return _complete(program, system, place, run, rows)
 
 
-def _with_latency(system: System, place: Place, run: Run, rows: int) -> Turn:
+def _with_latency(system: System, place: Place, run: Run, rows: int) -> Figures:
     assert place.server is not None
     with proxy_to(place.server.port, BUCKET_LATENCY_S) as proxy:
         far = place._replace(server=place.server._replace(port=proxy.port))
         return _once(system, far, run, rows)
 
 
-def _with_a_loss(system: System, place: Place, run: Run, rows: int) -> Turn:
+def _with_a_loss(system: System, place: Place, run: Run, rows: int) -> Figures:
     with site.new_program(system, place.server) as program:
         program.run_until(place, run, rows // 2)
-    turn = _once(system, place, run, rows)
-    repeated_s = (site.rows_computed(place) - rows) * SLOW_ROW_S / WORKERS
-    # The new cluster has stored only the shards that were left.
-    return turn._replace(repeated_s=repeated_s, bytes_per_shard=None)
+    figures = {**_once(system, place, run, rows)}
+    figures.pop("bytes_per_shard", None)  # the new cluster has only the shards that were left
+    repeated_rows = site.rows_computed(place) - rows
+    return figures | {"repeated_s": repeated_rows * SLOW_ROW_S / WORKERS}  # by each worker
 
 
-def _with_a_new_file(system: System, place: Place, run: Run, rows: int) -> Turn:
+def _with_a_new_file(system: System, place: Place, run: Run, rows: int) -> Figures:
     with site.new_program(system, place.server) as program:
         _complete(program, system, place, run, rows)
         ids = np.arange(rows, rows + ROWS_OF_SMALL_FILE)

@@ -59,7 +59,7 @@ def observe_situations(systems: Sequence[System], progress: Progress) -> list[Ob
                 found += _edited_code(program, system)
                 for fault in ("raises", "crashes", "hangs"):
                     found += _bad_row(program, system, fault)
-        progress(done + 1)
+        progress(done + 1, len(systems))
     return found
 
 

@@ -6,19 +6,18 @@ over that of all call slots, from the start of the first call to the end of the 
 
 import gzip
 import json
-from collections import defaultdict
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
-
-import msgspec
 
 from raycons.errors import ClusterError
 from raycons.lab.bench.files import site
 from raycons.lab.bench.files.functions import Requests, Sleeps
 from raycons.lab.bench.files.program import RayDataSettings, Run, System
-from raycons.lab.bench.runs import Progress, Spread, spread
+from raycons.lab.bench.runs import Figures, Progress, Report, run_blocking_cases
+from raycons.lab.bench.suite.records import spread
 
 WORKERS, REQUESTS, GPU_ROWS = 4, 200, 512
 
@@ -29,15 +28,6 @@ class Workload(NamedTuple):
     file: str
     rows: int
     run: Run
-
-
-class Utilization(msgspec.Struct, frozen=True, kw_only=True):
-    """One workload with one system."""
-
-    workload: str
-    system: System
-    utilization: Spread
-    seconds: Spread  # of the whole job, with the start of the workers
 
 
 _JSON = RayDataSettings(reader="read_json")
@@ -66,25 +56,27 @@ WORKLOADS = {
 
 def measure_utilization(
     systems: Sequence[System], rows: int | None, rounds: int, progress: Progress
-) -> list[Utilization]:
+) -> list[Report]:
     """Run all workloads; raises ClusterError if an output lacks a row, or has one twice."""
-    turns: defaultdict[tuple[str, System], list[tuple[float, float]]] = defaultdict(list)
-    for done in range(rounds):
-        for system in systems:
-            with site.new_program(system, workers=WORKERS) as program:
-                for name, workload in WORKLOADS.items():
-                    sized = workload._replace(rows=rows or workload.rows)
-                    turns[name, system].append(_measure(program, system, sized))
-        progress(done + 1)
+
+    def one_round(system: System) -> Figures:
+        figures = {}
+        with site.new_program(system, workers=WORKERS) as program:
+            for name, workload in WORKLOADS.items():
+                sized = workload._replace(rows=rows or workload.rows)
+                figures[name], figures[f"{name}_s"] = _measure(program, system, sized)
+        return figures
+
+    results = run_blocking_cases({it: partial(one_round, it) for it in systems}, rounds, progress)
     return [
-        Utilization(
-            workload=name,
-            system=system,
-            utilization=spread([share for share, _ in turns[name, system]], 2),
-            seconds=spread([seconds for _, seconds in turns[name, system]], 1),
-        )
+        {
+            "workload": name,
+            "system": system,
+            "utilization": spread(result.values(name), 2),
+            "seconds": spread(result.values(f"{name}_s"), 1),  # with the start of the workers
+        }
         for name in WORKLOADS
-        for system in systems
+        for system, result in results.items()
     ]
 
 

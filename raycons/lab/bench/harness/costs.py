@@ -7,6 +7,13 @@ from raycons.aio import AsyncCluster
 from raycons.lab.bench.measures import messages_per_commit
 from raycons.runtime.cluster.member_actors import MemberActors
 
+COSTS = (
+    "messages_per_commit",
+    "cpu_per_commit_us",
+    "leader_cpu_per_commit_us",
+    "busiest_cpu_per_commit_us",
+)
+
 
 class Usage(NamedTuple):
     """The totals of a member's process since its start."""

@@ -1,7 +1,7 @@
 """Writes, reads and watches of the key-value store.
 
 bound          the host's physical limit for a write
-reading        reads at each level
+loads          writes, and reads at each level
 large          how long a large request delays others
 watchers       how soon a change reaches its watchers
 interference   how much many waiters, leases or watches slow down writes

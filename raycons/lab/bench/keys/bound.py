@@ -15,19 +15,23 @@ import asyncio
 import contextlib
 import os
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from typing import Any, cast
 
 import msgspec
 import ray
 
-from raycons.lab.bench.harness.placement import on_this_node
+from raycons.aio import AsyncCluster
+from raycons.lab.bench.harness.placement import on_this_node, require_single_host
 from raycons.lab.bench.harness.store_folders import store_folder
-from raycons.lab.bench.harness.workload import ClosedLoopResult, closed_loop
+from raycons.lab.bench.harness.workload import closed_loop, summarize
+from raycons.lab.bench.keys.loads import KEYS, WARM_UP_S, read_load, write_load
+from raycons.lab.bench.runs import Figures, OneRound, Progress, Report, run_case, run_cases
+from raycons.lab.bench.suite.records import spread
 from raycons.runtime.system.disks import sync_data
 
 MAX_IN_FLIGHT = 4  # frames in flight to each follower
 HEADER_BYTES = 4
-KEYS = 1000
 
 _encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
@@ -247,9 +251,7 @@ class Writer:
             self._waiting.pop(request).set_result(None)
 
 
-async def measure(
-    port: int, *, clients: int, seconds: float, value_bytes: int, warm_up_s: float = 0.5
-) -> ClosedLoopResult:
+async def measure(port: int, *, clients: int, seconds: float, value_bytes: int) -> Figures:
     """Load the leader at `port`."""
     writer = Writer()
     await writer.connect(port)
@@ -259,6 +261,54 @@ async def measure(
         return writer.put(b"key%d" % (number % KEYS), value)
 
     try:
-        return await closed_loop(write, clients=clients, seconds=seconds, warm_up_s=warm_up_s)
+        load = await closed_loop(write, clients=clients, seconds=seconds, warm_up_s=WARM_UP_S)
     finally:
         writer.close()
+    return msgspec.structs.asdict(summarize(load))
+
+
+async def bound_report(**load: Any) -> Report:
+    """One round of `measure`, with actors of its own."""
+    async with three_replicas() as port:
+        return {**(await run_case(partial(measure, port, **load))).rounds[0].figures}
+
+
+async def compare_report(
+    cluster: AsyncCluster, *, operation: str, rounds: int, progress: Progress, **load: Any
+) -> Report:
+    """Measure the bound and a load of writes or reads in each round.
+
+    The bound's actors stay for all rounds: Ray replaces the process of each actor that ends, which
+    would take processor time from the load.
+    """
+
+    async def on_cluster() -> Figures:
+        measuring = (write_load if operation == "write" else read_load)(cluster, **load)
+        return msgspec.structs.asdict(summarize(await measuring))
+
+    await require_single_host()
+    async with three_replicas() as port:
+        cases: dict[str, OneRound] = {
+            "bound": partial(measure, port, **load),
+            "raycons": on_cluster,
+        }
+        results = await run_cases(cases, rounds, progress)
+    bound, ours = results.values()
+    return {
+        "operation": operation,
+        "clients": load["clients"],
+        "connections": 1,
+        "rounds": rounds,
+        # With 1, consensus would cost nothing.
+        "throughput_ratio": ours.ratio(bound, "operations_per_second"),
+        "p50_ratio": ours.ratio(bound, "p50_ms"),
+        **{
+            f"{name}_{figure}": spread(result.values(figure))
+            for figure in ("operations_per_second", "p50_ms")
+            for name, result in results.items()
+        },
+        "samples": [
+            {name: result.rounds[number].figures for name, result in results.items()}
+            for number in range(rounds)
+        ],
+    }

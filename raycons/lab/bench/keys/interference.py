@@ -5,49 +5,25 @@ import os
 from collections.abc import AsyncIterator, Coroutine, Iterable
 from contextlib import asynccontextmanager
 from itertools import pairwise
+from statistics import fmean
 from typing import Any
-
-import msgspec
 
 from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.client_processes import Workload, client_processes
-from raycons.lab.bench.harness.workload import ClosedLoopResult
+from raycons.lab.bench.keys.loads import write_load
 from raycons.lab.bench.options import BackgroundLoad
-from raycons.lab.bench.runs import Progress, Spread, spread, write_load
+from raycons.lab.bench.runs import Figures, Progress, Report, conditions, run_cases
+from raycons.lab.bench.suite.records import Spread, spread
 
 LOCK = "bench/crowd"
 POLL_S = 0.2
-SETTLE_S = 1.0  # after the crowd is ready
-
-
-class InterferenceReport(msgspec.Struct, frozen=True, kw_only=True):
-    """The speed of writes with a crowd of other clients, measured in turns with and without it.
-
-    A ratio compares a round with the crowd to the mean of the rounds before and after it. Each
-    figure is the median of the rounds, with its range.
-    """
-
-    crowd: BackgroundLoad
-    throughput_ratio: Spread
-    p50_ratio: Spread
-    writes_per_second: Spread  # with the crowd
-    write_p50_ms: Spread
-    members: int  # clients in the crowd
-    processes: int  # of the crowd
-    clients: int  # that write meanwhile
-    rounds: int
-    seconds: float
-    value_bytes: int
-    replicas: int
-    storage: str
-    protocol: str
-    transport: str
+SETTLE_S = 1.0  # after the crowd is ready, and after it has left
 
 
 async def interference_report(
     cluster: AsyncCluster,
-    kind: BackgroundLoad,
     *,
+    kind: BackgroundLoad,
     members: int,
     processes: int,
     clients: int,
@@ -55,59 +31,47 @@ async def interference_report(
     value_bytes: int,
     rounds: int,
     progress: Progress,
-) -> InterferenceReport:
-    """Measure writes with and without the crowd."""
+) -> Report:
+    """Measure the writes of `clients` with and without a crowd of `members` other clients."""
 
-    async def write() -> ClosedLoopResult:
-        return await write_load(cluster, clients=clients, seconds=seconds, value_bytes=value_bytes)
+    async def write(after_s: float = SETTLE_S) -> Figures:
+        await asyncio.sleep(after_s)
+        load = await write_load(cluster, clients=clients, seconds=seconds, value_bytes=value_bytes)
+        return {
+            "writes_per_second": load.operations_per_second,
+            "write_p50_ms": load.percentile_ms(50),
+        }
 
-    alone = [await write()]
-    beside = []
-    for number in range(rounds):
+    async def in_crowd() -> Figures:
         async with (
             cluster.lock(LOCK),  # so that no client in the crowd gets it
             client_processes(cluster, WORKLOADS[kind], clients=members, processes=processes),
         ):
             if kind == "waiters":
                 await _wait_until_queued(cluster, members)
-            await asyncio.sleep(SETTLE_S)
-            beside.append(await write())
-        await asyncio.sleep(SETTLE_S)
-        alone.append(await write())
-        progress(number + 1)
-    status = await cluster.status()
-    return InterferenceReport(
-        crowd=kind,
-        throughput_ratio=_ratio(
-            (one.operations_per_second for one in beside),
-            (one.operations_per_second for one in alone),
-        ),
-        p50_ratio=_ratio(
-            (one.percentile_ms(50) for one in beside), (one.percentile_ms(50) for one in alone)
-        ),
-        writes_per_second=spread([one.operations_per_second for one in beside], digits=0),
-        write_p50_ms=spread([one.percentile_ms(50) for one in beside]),
-        members=members,
-        processes=processes,
-        clients=clients,
-        rounds=rounds,
-        seconds=seconds,
-        value_bytes=value_bytes,
-        replicas=len(status.voters),
-        storage=status.storage,
-        protocol=status.protocol,
-        transport=status.transport,
-    )
+            return await write()
 
+    def ratio(figure: str) -> Spread:
+        """Divide each round in the crowd by the mean of the rounds before and after it."""
+        means = map(fmean, pairwise([first[figure], *alone.values(figure)]))
+        return spread([it / mean for it, mean in zip(crowded.values(figure), means, strict=True)])
 
-def _ratio(beside: Iterable[float], alone: Iterable[float]) -> Spread:
-    """Divide each figure by the mean of its neighbours.
-
-    >>> _ratio([9.0], [8.0, 12.0]).median
-    0.9
-    """
-    means = [(before + after) / 2 for before, after in pairwise(alone)]
-    return spread([one / mean for one, mean in zip(beside, means, strict=True)])
+    first = await write(after_s=0)
+    results = await run_cases({"crowded": in_crowd, "alone": write}, rounds, progress)
+    crowded, alone = results.values()
+    return {
+        "crowd": kind,
+        "throughput_ratio": ratio("writes_per_second"),
+        "p50_ratio": ratio("write_p50_ms"),
+        **crowded.spreads(writes_per_second=0, write_p50_ms=3),
+        "members": members,
+        "processes": processes,
+        "clients": clients,
+        "rounds": rounds,
+        "seconds": seconds,
+        "value_bytes": value_bytes,
+        **conditions(await cluster.status()),
+    }
 
 
 async def _wait_until_queued(cluster: AsyncCluster, waiters: int) -> None:

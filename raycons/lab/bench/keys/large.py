@@ -4,37 +4,24 @@ import asyncio
 import contextlib
 import itertools
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
-import msgspec
 import numpy as np
-import ray
 
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.errors import BadArgument
 from raycons.lab.bench.harness.collector import collector_paused
-from raycons.lab.bench.harness.placement import on_this_node
-from raycons.lab.bench.runs import Progress, write_operation
+from raycons.lab.bench.harness.processes import ProcessPool
+from raycons.lab.bench.keys.loads import write_operation
+from raycons.lab.bench.runs import Figures, Progress, Report, run_cases
 from raycons.runtime.member.clock import boottime
 
-REQUESTS = 5
 VALUE_BYTES = 64
 PUTS_PER_TRANSACTION = 500  # of the transactions that store the keys
 LOADERS = 4
 TIMEOUT_S = 600.0
-
-
-class ConcurrentWrites(msgspec.Struct, frozen=True):
-    """A request, and the writes that overlapped it, or the members' work for it afterwards."""
-
-    request: str
-    seconds: float
-    p50_ms: float
-    p99_ms: float
-    max_ms: float
-    elections: int
-    member_mib: int  # the memory of the largest member afterwards
 
 
 class Writer:
@@ -71,7 +58,7 @@ class Writer:
 
 async def large_report(
     cluster: AsyncCluster, *, keys: int, puts: int, progress: Progress
-) -> list[ConcurrentWrites]:
+) -> list[Report]:
     """Store so many keys, and measure each request; they are deleted again."""
     kv, prefix, firsts = cluster.kv(), "k/", iter(range(0, keys, PUTS_PER_TRANSACTION))
     for taken in (prefix, "t/"):  # with longer keys, the transaction would exceed its limit
@@ -106,33 +93,34 @@ async def large_report(
         f"a transaction of {puts:,} puts": (lambda: long.commit(timeout=TIMEOUT_S), puts / 1e4),
         f"delete_range of {keys:,} keys": (lambda: kv.delete_range(prefix=prefix), 2 * keys / 1e6),
     }
-    kind: Any = ray.remote(**on_this_node())(Writer)
-    writer = kind.remote()
-    found: list[ConcurrentWrites] = []
     async with contextlib.AsyncExitStack() as after:
         after.push_async_callback(kv.delete_range, prefix="t/")
-        after.callback(ray.kill, writer)
-        await writer.begin.remote(cluster.name)
-        for name, (request, after_s) in requests.items():
-            found.append(await _measure(cluster, writer, name, request, after_s))
-            progress(len(found))
-    return found
+        pool = after.enter_context(ProcessPool(Writer))
+        pool.use_local_actors(1)
+        await pool.call("begin", cluster.name)
+        cases = {name: partial(_measure, cluster, pool, *it) for name, it in requests.items()}
+        results = await run_cases(cases, 1, progress)
+    return [{"request": name, **result.rounds[0].figures} for name, result in results.items()]
 
 
 async def _measure(
     cluster: AsyncCluster,
-    writer: Any,
-    name: str,
+    writer: ProcessPool,
     request: Callable[[], Awaitable[object]],
     after_s: float,
-) -> ConcurrentWrites:
+) -> Figures:
+    """Measure the writes that overlap a request, or the members' work for it afterwards."""
     with collector_paused():
         term, began = (await cluster.status()).term, boottime()
         await request()
         took_s = boottime() - began
     await asyncio.sleep(after_s)
-    latencies_s = await writer.latencies_s.remote(began, boottime())
-    p50, p99, most = (1e3 * np.percentile(latencies_s, [50, 99, 100])).round(1).tolist()
+    [latencies_s] = await writer.call("latencies_s", began, boottime())
+    times_ms = (1e3 * np.percentile(latencies_s, [50, 99, 100])).round(1).tolist()
     status = await cluster.status()
-    memory_mib = max(each.resident_bytes for each in status.replicas) >> 20
-    return ConcurrentWrites(name, round(took_s, 2), p50, p99, most, status.term - term, memory_mib)
+    return {
+        "seconds": round(took_s, 2),
+        **dict(zip(("p50_ms", "p99_ms", "max_ms"), times_ms, strict=True)),
+        "elections": status.term - term,
+        "member_mib": max(each.resident_bytes for each in status.replicas) >> 20,
+    }

@@ -12,13 +12,13 @@ failures       explains why a case failed
 progress       the progress bar
 summary        summarizes the results for the terminal
 
-Each of these folders defines and measures one family of cases:
+Each of these defines and measures one family of cases:
 
 loads/         throughput and latency
 elections/     failovers
 blocking/      blocking calls from many processes
-watches/       the latency of watches
-maps/          parallel maps
+watches        the latency of watches
+maps           parallel maps
 growth/        costs that grow with the data
 peers/         other systems, for comparison
 

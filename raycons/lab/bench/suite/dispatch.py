@@ -15,16 +15,14 @@ from raycons.lab.bench.suite.growth import measuring as growth
 from raycons.lab.bench.suite.growth.cases import GrowthCase
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.loads.clusters import LoadRunner
-from raycons.lab.bench.suite.maps import measuring as maps
-from raycons.lab.bench.suite.maps.cases import MapCase
+from raycons.lab.bench.suite.maps import MapCase
 from raycons.lab.bench.suite.peers.cases import PeerCase
 from raycons.lab.bench.suite.peers.serving import PeerRunner
 from raycons.lab.bench.suite.plan import PlannedCase, durations_s
 from raycons.lab.bench.suite.progress import progress_bar, with_time_left
 from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.bench.suite.runner import Measure, Measurement, StandaloneCase, run_rounds
-from raycons.lab.bench.suite.watches import measuring as watches
-from raycons.lab.bench.suite.watches.cases import WatchCase
+from raycons.lab.bench.suite.watches import WatchCase
 
 
 async def measure_rounds(
@@ -65,10 +63,8 @@ async def measurement_dispatcher() -> AsyncIterator[Measure]:
                     return await etcd.measure(planned)
                 case FailoverCase():
                     return await measure_failover(await clusters.cluster(planned.shape), planned)
-                case WatchCase():
-                    return await watches.measure(await clusters.cluster(planned.shape), planned)
-                case MapCase():
-                    return await maps.measure(await clusters.cluster(planned.shape), planned)
+                case WatchCase() | MapCase():
+                    return await planned.measure(await clusters.cluster(planned.shape))
                 case PeerCase():
                     return await peers.measure(planned, number)
                 case BlockingCase():

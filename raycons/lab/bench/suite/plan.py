@@ -72,6 +72,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     hosts: int = 1  # how many to wait for
     max_nodes: int = 0  # the most that a case of a grid can use
     set_up_s: float = 0.0  # the approximate time to start all measured systems
+    is_shuffled: bool = True  # or else each round has the cases in their order
 
     @property
     def expected_s(self) -> float:

@@ -22,7 +22,7 @@ import os
 import re
 import statistics
 import zipfile
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal
 
@@ -89,6 +89,7 @@ Family = Literal[
     "watch",  # the delivery of changes to watchers
     "map",  # parallel maps, beside plain Ray tasks
     "peer",  # other systems, on the same host in the same run
+    "command",  # a case of a single command, which is never saved
 ]
 
 
@@ -240,6 +241,27 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
     corrected: tuple[str, ...] = ()  # the figures for which 0.9.0 would have given another value
 
 
+class Spread(msgspec.Struct, frozen=True):
+    """The median and range of a figure over the rounds."""
+
+    median: float
+    min: float
+    max: float
+
+
+def spread(values: Sequence[float], digits: int = 3) -> Spread:
+    """The median, least and greatest of some values.
+
+    >>> spread([3.0, 1.0, 2.0])
+    Spread(median=2.0, min=1.0, max=3.0)
+    """
+    return Spread(
+        round(statistics.median(values), digits),
+        round(min(values), digits),
+        round(max(values), digits),
+    )
+
+
 class Result(msgspec.Struct, frozen=True, kw_only=True):
     """A case and its rounds so far."""
 
@@ -264,6 +286,16 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
         """The values of one figure, from all rounds that have it."""
         return [each.figures[figure] for each in self.rounds if figure in each.figures]
 
+    def spreads(self, **digits: int) -> dict[str, Spread | None]:
+        """The spread of each of these figures, to so many decimals; None if no round has it."""
+        found = {figure: self.values(figure) for figure in digits}
+        return {name: spread(them, digits[name]) if them else None for name, them in found.items()}
+
+    def ratio(self, other: Result, figure: str, digits: int = 3) -> Spread:
+        """A figure divided by that of another case, round by round."""
+        rounds = zip(self.values(figure), other.values(figure), strict=True)
+        return spread([ours / theirs for ours, theirs in rounds], digits)
+
 
 def is_comparable(before: Result, after: Result, figure: str) -> bool:
     """Whether no correction between two runs of a case affects this figure; see `CORRECTED`."""
@@ -279,6 +311,18 @@ class UnsupportedFormat(BadArgument):
 
 class _Format(msgspec.Struct):
     format: int
+
+
+class MemoryStore(dict[str, Result]):
+    """The results of a run that has no directory, by name. It keeps no samples."""
+
+    def result(self, name: str) -> Result | None:
+        """The result of a case; None if it has no rounds yet."""
+        return self.get(name)
+
+    def save(self, result: Result, samples: object = None, operations: object = None) -> None:
+        """Keep a result."""
+        self[result.case.name] = result
 
 
 class ResultStore:

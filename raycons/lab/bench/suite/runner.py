@@ -5,18 +5,22 @@ all of them. An interrupted run can be resumed, because the saved results show w
 case fails, its result holds the reason, this run skips its further rounds, and the next run tries
 it again. A case with an outcome, such as a protocol that never recovers, is complete.
 
+A single command keeps its results in memory instead, and ends at the first failure.
+
 The measuring function is a parameter, so tests need no cluster.
 """
 
 import datetime
 import random
-from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Mapping
 from typing import Any
 
 import msgspec
+import numpy as np
 
 from raycons.errors import BadArgument
 from raycons.lab.bench.measures import latency_measures
+from raycons.lab.bench.suite.environment import describe_environment
 from raycons.lab.bench.suite.failures import failure_reason
 from raycons.lab.bench.suite.plan import NoResult, NotMeasurable, Plan, PlannedCase
 from raycons.lab.bench.suite.records import (
@@ -24,6 +28,7 @@ from raycons.lab.bench.suite.records import (
     METHOD,
     Case,
     Environment,
+    MemoryStore,
     NodeUse,
     Operations,
     RateStep,
@@ -48,7 +53,7 @@ class Measurement(msgspec.Struct, frozen=True):
     """The result of one round of a case."""
 
     figures: Mapping[str, float]  # as in `Round`
-    samples: Samples
+    samples: Samples = msgspec.field(default_factory=lambda: np.empty(0))
     nodes: tuple[NodeUse, ...] = ()
     limited_by: str = ""
     steps: tuple[RateStep, ...] = ()
@@ -122,7 +127,17 @@ def begin_suite(
     return suite
 
 
-def missing_rounds(plan: Plan, records: ResultStore) -> list[tuple[int, PlannedCase]]:
+def extend_suite(records: ResultStore, profile: str, cases: Iterable[PlannedCase]) -> None:
+    """Add cases of one round to the directory's suite, or start one with this profile.
+
+    They need only this host, but the suite may come from several. Raises as `begin_suite`.
+    """
+    held = records.suite()
+    plan = Plan(profile=held.profile if held else profile, cases=tuple(cases), rounds=1)
+    begin_suite(records, plan, describe_environment(held.environment.machines if held else 1))
+
+
+def missing_rounds(plan: Plan, records: ResultStore | MemoryStore) -> list[tuple[int, PlannedCase]]:
     """The missing rounds in order, each with its number from 0."""
     held = {planned.case.name: records.result(planned.case.name) for planned in plan.cases}
     done = {name: len(result.rounds) if result else 0 for name, result in held.items()}
@@ -130,7 +145,7 @@ def missing_rounds(plan: Plan, records: ResultStore) -> list[tuple[int, PlannedC
     return [
         (number, planned)
         for number in range(plan.rounds)
-        for planned in _shuffled(plan, number)
+        for planned in (_shuffled(plan, number) if plan.is_shuffled else plan.cases)
         if done[planned.case.name] <= number < plan.rounds_of(planned)
     ]
 
@@ -148,16 +163,15 @@ def _shuffled(plan: Plan, number: int) -> list[PlannedCase]:
 
 async def run_rounds(
     rounds: list[tuple[int, PlannedCase]],
-    records: ResultStore,
+    records: ResultStore | MemoryStore,
     measure: Measure,
     *,
     progress: Progress,
     now: Now = utc_now,
 ) -> None:
-    """Run these rounds of a started suite, and save each result at once."""
-    suite = records.suite()
-    assert suite is not None
-    started = datetime.datetime.fromisoformat(suite.started)
+    """Run these rounds, and save each result at once. A directory must hold a started suite."""
+    suite = records.suite() if isinstance(records, ResultStore) else None
+    started = datetime.datetime.fromisoformat(suite.started) if suite else now()
     failed: set[str] = set()
     for over, (number, planned) in enumerate(rounds):
         name = planned.case.name
@@ -195,7 +209,9 @@ async def run_rounds(
                 samples=measured.samples,
                 operations=measured.operations,
             )
-        except Exception as error:  # noqa: BLE001  whatever it is, the other cases can be measured
+        except Exception as error:  # whatever it is, the other cases of a suite can be measured
+            if isinstance(records, MemoryStore):
+                raise
             failed.add(name)
             absent = isinstance(error, NotMeasurable)
             if isinstance(error, NoResult):

@@ -5,8 +5,7 @@ from collections.abc import Mapping
 import msgspec
 
 from raycons.errors import BadArgument
-from raycons.lab.bench.runs import Spread
-from raycons.lab.bench.suite.records import Family, Result, ResultStore
+from raycons.lab.bench.suite.records import Family, Result, ResultStore, Spread
 from raycons.lab.bench.suite.statistics import with_statistics
 
 

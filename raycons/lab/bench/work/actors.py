@@ -1,19 +1,22 @@
 """Compares a durable actor with the same class as an ordinary Ray actor, in turns."""
 
+import asyncio
 import os
 import signal
 from collections.abc import Callable
+from functools import partial
 from time import perf_counter
-from typing import Any, NamedTuple
+from typing import Any
 
-import msgspec
 import numpy as np
 import ray
 
+from raycons.aio import AsyncCluster
 from raycons.features.durable_actors.handles import durable
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.placement import on_this_node
-from raycons.lab.bench.runs import Progress, Spread, spread
+from raycons.lab.bench.runs import Figures, Progress, Report, run_blocking_cases
+from raycons.lab.bench.suite.records import Result, spread
 
 CONCURRENT_CALLS = 1000
 
@@ -38,68 +41,43 @@ class Counter:
         return os.getpid()
 
 
-class ActorReport(msgspec.Struct, frozen=True, kw_only=True):
-    """Each figure is the median of the rounds, with its range."""
-
-    latency_ratio: Spread  # of a lone call, to the plain actor's in the same round
-    read_latency_ratio: Spread  # of a lone call that changes nothing
-    calls_ratio: Spread  # of the calls a second, with many in flight
-    longer_restart_ms: Spread  # from `kill -9` to the next answer, minus the plain actor's time
-    plain_p50_ms: Spread
-    durable_p50_ms: Spread
-    plain_calls_per_second: Spread
-    durable_calls_per_second: Spread
-    plain_restart_ms: Spread
-    durable_restart_ms: Spread
-    rounds: int
-    calls: int
-
-
-class _Round(NamedTuple):
-    """What one round measured of one actor."""
-
-    p50_ms: float
-    read_p50_ms: float
-    calls_per_second: float
-    restart_ms: float
-
-
-def actor_report(cluster: str, *, rounds: int, calls: int, progress: Progress) -> ActorReport:
+async def actor_report(
+    cluster: AsyncCluster, *, rounds: int, calls: int, progress: Progress
+) -> Report:
     """Measure both actors in each round; `calls` is the number of calls of each kind."""
+    results = await asyncio.to_thread(_alternate, cluster.name, rounds, calls, progress)
+    plain, ours = results.values()
+    restarts_ms = zip(ours.values("restart_ms"), plain.values("restart_ms"), strict=True)
+    return {
+        "latency_ratio": ours.ratio(plain, "p50_ms", 2),  # of a lone call
+        "read_latency_ratio": ours.ratio(plain, "read_p50_ms", 2),  # of one that changes nothing
+        "calls_ratio": ours.ratio(plain, "calls_per_second", 2),  # with many in flight
+        # A restart lasts from `kill -9` to the next answer.
+        "longer_restart_ms": spread([after - before for after, before in restarts_ms], 0),
+        **{
+            f"{name}_{figure}": spread(result.values(figure), digits)
+            for figure, digits in {"p50_ms": 2, "calls_per_second": 0, "restart_ms": 0}.items()
+            for name, result in results.items()
+        },
+        "rounds": rounds,
+        "calls": calls,
+    }
+
+
+def _alternate(cluster: str, rounds: int, calls: int, progress: Progress) -> dict[str, Result]:
     options = {"max_restarts": -1, "max_task_retries": -1, **on_this_node()}
     plain: Any = ray.remote(Counter).options(**options).remote()
-    lasting: Any = (
-        durable(Counter).options(name="bench", cluster=cluster, **on_this_node()).remote()
-    )
-    _measure(plain, calls)
-    _measure(lasting, calls)
-    taken = []
-    for number in range(rounds):
-        taken.append((_measure(plain, calls), _measure(lasting, calls)))
-        progress(number + 1)
+    lasting = durable(Counter).options(name="bench", cluster=cluster, **on_this_node()).remote()
+    cases = {"plain": partial(_measure, plain, calls), "durable": partial(_measure, lasting, calls)}
+    for warm_up in cases.values():
+        warm_up()
+    results = run_blocking_cases(cases, rounds, progress)
     ray.kill(plain)
-
-    def figure(of: Callable[[_Round, _Round], float], digits: int = 2) -> Spread:
-        return spread([of(*both) for both in taken], digits)
-
-    return ActorReport(
-        latency_ratio=figure(lambda a, b: b.p50_ms / a.p50_ms),
-        read_latency_ratio=figure(lambda a, b: b.read_p50_ms / a.read_p50_ms),
-        calls_ratio=figure(lambda a, b: b.calls_per_second / a.calls_per_second),
-        longer_restart_ms=figure(lambda a, b: b.restart_ms - a.restart_ms, 0),
-        plain_p50_ms=figure(lambda a, _: a.p50_ms),
-        durable_p50_ms=figure(lambda _, b: b.p50_ms),
-        plain_calls_per_second=figure(lambda a, _: a.calls_per_second, 0),
-        durable_calls_per_second=figure(lambda _, b: b.calls_per_second, 0),
-        plain_restart_ms=figure(lambda a, _: a.restart_ms, 0),
-        durable_restart_ms=figure(lambda _, b: b.restart_ms, 0),
-        rounds=rounds,
-        calls=calls,
-    )
+    return results
 
 
 @collector_paused()
-def _measure(actor: Any, calls: int) -> _Round:
+def _measure(actor: Any, calls: int) -> Figures:
     writes = _sequential_latency_ms(lambda: actor.add.remote(1), calls)
     reads = _sequential_latency_ms(actor.look.remote, calls)
     begun = perf_counter()
@@ -110,7 +88,8 @@ def _measure(actor: Any, calls: int) -> _Round:
     begun = perf_counter()
     os.kill(process, signal.SIGKILL)
     ray.get(actor.look.remote())
-    return _Round(writes, reads, rate, (perf_counter() - begun) * 1e3)
+    took_ms = (perf_counter() - begun) * 1e3
+    return {"p50_ms": writes, "read_p50_ms": reads, "calls_per_second": rate, "restart_ms": took_ms}
 
 
 def _sequential_latency_ms(call: Callable[[], Any], calls: int) -> float:

@@ -15,13 +15,13 @@ from functools import partial
 from importlib.util import find_spec
 from typing import Any, NamedTuple
 
-import msgspec
 import ray
 from ray.util import ActorPool
 
 import raycons
+from raycons.aio import AsyncCluster
 from raycons.errors import BadArgument, ClusterError
-from raycons.lab.bench.runs import Progress, Spread, spread
+from raycons.lab.bench.runs import Figures, Progress, Report, run_cases
 from raycons.lab.bench.work.maps import in_new_program
 
 WAIT_S, IN_FLIGHT = 0.1, 200
@@ -33,34 +33,7 @@ SENTENCE = "the leader stores each entry on a quorum of disks before it answers 
 TEXT_WORDS = 40
 
 
-class Timing(NamedTuple):
-    """The seconds of one measurement."""
-
-    whole_s: float
-    working_s: float
-
-
-class Contender(msgspec.Struct, frozen=True, kw_only=True):
-    """One way to do the job. Each figure is the median of the rounds, with its range."""
-
-    name: str
-    whole_s: Spread
-    working_s: Spread
-    # This time divided by that of `cluster.map` in the same round: below 1, this way is faster.
-    whole_ratio: Spread
-    working_ratio: Spread
-
-
-class JobReport(msgspec.Struct, frozen=True, kw_only=True):
-    """A job, by `cluster.map` first and then by its peers."""
-
-    job: str
-    units: int
-    rounds: int
-    contenders: list[Contender]
-
-
-Measure = Callable[[str, int], Timing]  # with the name of the cluster, and the number of units
+Measure = Callable[[str, int], Figures]  # with the name of the cluster, and the number of units
 
 
 class Job(NamedTuple):
@@ -71,19 +44,27 @@ class Job(NamedTuple):
 
 
 async def job_report(
-    cluster: str, name: str, *, units: int | None, rounds: int, progress: Progress
-) -> JobReport:
+    cluster: AsyncCluster, *, job: str, units: int | None, rounds: int, progress: Progress
+) -> Report:
     """Measure some rounds; raises BadArgument if the job needs a package that is missing."""
-    job = _job(name)
-    units = units or job.units
-    taken: dict[str, list[Timing]] = {way: [] for way in job.ways}
-    for number in range(rounds):
-        for way, measure in job.ways.items():
-            taken[way].append(await asyncio.to_thread(in_new_program, measure, cluster, units))
-        progress(number + 1)
-    ours = next(iter(taken.values()))
-    contenders = [_contender(way, timings, ours) for way, timings in taken.items()]
-    return JobReport(job=name, units=units, rounds=rounds, contenders=contenders)
+    ways, usual_units = _job(job)
+    units = units or usual_units
+    cases = {
+        name: partial(asyncio.to_thread, in_new_program, way, cluster.name, units)
+        for name, way in ways.items()
+    }
+    results = await run_cases(cases, rounds, progress)
+    contenders = [
+        {
+            "name": name,
+            **result.spreads(whole_s=2, working_s=2),
+            # Below 1, this way is faster.
+            "whole_ratio": result.ratio(results["cluster.map"], "whole_s", 2),
+            "working_ratio": result.ratio(results["cluster.map"], "working_s", 2),
+        }
+        for name, result in results.items()
+    ]
+    return {"job": job, "units": units, "rounds": rounds, "contenders": contenders}
 
 
 def _job(name: str) -> Job:
@@ -102,25 +83,14 @@ def _job(name: str) -> Job:
     return Job(ways | ({"Ray Data": _embed_by_ray_data} if find_spec("pyarrow") else {}), 4000)
 
 
-def _contender(name: str, timings: Sequence[Timing], ours: Sequence[Timing]) -> Contender:
-    pairs = [*zip(timings, ours, strict=True)]
-    return Contender(
-        name=name,
-        whole_s=spread([each.whole_s for each in timings], 2),
-        working_s=spread([each.working_s for each in timings], 2),
-        whole_ratio=spread([theirs.whole_s / own.whole_s for theirs, own in pairs], 2),
-        working_ratio=spread([theirs.working_s / own.working_s for theirs, own in pairs], 2),
-    )
-
-
-def _timed(job: Callable[[], Iterable[float]], units: int) -> Timing:
+def _timed(job: Callable[[], Iterable[float]], units: int) -> Figures:
     """Run a job whose results are the times at which their units began."""
     began_at = time.time()
     starts = [*job()]
     ended_at = time.time()
     if len(starts) != units:
         raise ClusterError(f"a job of {units} units has {len(starts)} results")
-    return Timing(ended_at - began_at, ended_at - min(starts))
+    return {"whole_s": ended_at - began_at, "working_s": ended_at - min(starts)}
 
 
 @contextmanager
@@ -154,13 +124,13 @@ def _waiting_call() -> Callable[[int], Awaitable[float]]:
     return call
 
 
-def _waits_by_map(cluster: str, units: int) -> Timing:
+def _waits_by_map(cluster: str, units: int) -> Figures:
     with _maps(cluster) as start:
         job = partial(start, _waiting_call(), range(units), concurrency=IN_FLIGHT, parallel=1)
         return _timed(job, units)
 
 
-def _waits_by_gather(_: str, units: int) -> Timing:
+def _waits_by_gather(_: str, units: int) -> Figures:
     async def gather() -> list[float]:
         call, room = _waiting_call(), asyncio.Semaphore(IN_FLIGHT)
 
@@ -176,7 +146,7 @@ def _waits_by_gather(_: str, units: int) -> Timing:
 # --- two stages -----------------------------------------------------------------------------------
 
 
-def _stages(cluster: str, units: int, between: Callable[[Any], Iterable[float]]) -> Timing:
+def _stages(cluster: str, units: int, between: Callable[[Any], Iterable[float]]) -> Figures:
     def stage(began_at: float | None) -> float:
         began_at = began_at or time.time()
         time.sleep(STAGE_UNIT_S)
@@ -188,11 +158,11 @@ def _stages(cluster: str, units: int, between: Callable[[Any], Iterable[float]])
         return _timed(lambda: one_worker(between(one_worker([None] * units))), units)
 
 
-def _stages_at_once(cluster: str, units: int) -> Timing:
+def _stages_at_once(cluster: str, units: int) -> Figures:
     return _stages(cluster, units, lambda batch: batch)
 
 
-def _stages_in_turn(cluster: str, units: int) -> Timing:
+def _stages_in_turn(cluster: str, units: int) -> Figures:
     return _stages(cluster, units, list)
 
 
@@ -226,7 +196,7 @@ def _note() -> Any:
     return note
 
 
-def _hang_by_map(cluster: str, units: int) -> Timing:
+def _hang_by_map(cluster: str, units: int) -> Figures:
     note = _note()
 
     def job() -> Iterator[float]:
@@ -238,7 +208,7 @@ def _hang_by_map(cluster: str, units: int) -> Timing:
         return _timed(job, units)
 
 
-def _hang_by_cancel(_: str, units: int) -> Timing:
+def _hang_by_cancel(_: str, units: int) -> Figures:
     note = _note()
 
     def job() -> list[float]:
@@ -275,7 +245,7 @@ def _embedder() -> Any:
     return Embedder
 
 
-def _embed_by_map(cluster: str, units: int) -> Timing:
+def _embed_by_map(cluster: str, units: int) -> Figures:
     texts = _texts(units)
 
     def job() -> Iterator[float]:
@@ -286,7 +256,7 @@ def _embed_by_map(cluster: str, units: int) -> Timing:
         return _timed(job, units)
 
 
-def _embed_by_pool(_: str, units: int) -> Timing:
+def _embed_by_pool(_: str, units: int) -> Figures:
     texts = _texts(units)
 
     def job() -> Iterator[float]:
@@ -299,7 +269,7 @@ def _embed_by_pool(_: str, units: int) -> Timing:
     return _timed(job, units)
 
 
-def _embed_by_ray_data(_: str, units: int) -> Timing:
+def _embed_by_ray_data(_: str, units: int) -> Figures:
     data: Any = importlib.import_module("ray.data")
     data.DataContext.get_current().enable_progress_bars = False
     texts, embedder = _texts(units), _embedder()

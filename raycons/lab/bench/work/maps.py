@@ -9,18 +9,20 @@ import math
 import time
 import uuid
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple, cast
 
-import msgspec
 import ray
 
 import raycons
+from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError
 from raycons.features.autostart import NAMESPACE, ray_name
 from raycons.features.jobs.maps.running.coordinator import PROGRAM
 from raycons.features.jobs.maps.storage.keys import DATA
 from raycons.lab.bench.harness.placement import on_this_node
-from raycons.lab.bench.runs import Progress, Spread, spread
+from raycons.lab.bench.runs import Figures, Progress, Report, run_case
+from raycons.lab.bench.suite.records import spread
 from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
 from raycons.runtime.system.own import peak_bytes, reset_peak
 
@@ -59,72 +61,49 @@ class _Job(NamedTuple):
             raise ClusterError(f"job {batch.name!r} returned wrong results")
 
 
-class MapRound(NamedTuple):
-    """The figures of one round."""
-
-    units_per_second: float  # from the call of `map` to its last result
-    tasks_per_second: float
-    ratio: float  # of the two
-    read_back_s: float  # for a new program: to connect, call `map` again, and get all results
-    keys: int  # of the batch in the store
-    program_growth_bytes: int  # the most memory above that at the start
-    coordinator_growth_bytes: int
-
-
-class MapReport(msgspec.Struct, frozen=True, kw_only=True):
-    """Each figure is the median of the rounds, with its range; see `MapRound`."""
-
-    ratio: Spread
-    units_per_second: Spread
-    tasks_per_second: Spread
-    read_back_s: Spread
-    units_per_key: Spread
-    program_growth_mib: Spread
-    coordinator_growth_mib: Spread
-    units: int
-    unit_ms: float
-    result_bytes: int
-    rounds: int
-
-
 async def map_report(
-    cluster: str,
+    cluster: AsyncCluster,
     *,
     units: int,
     unit_ms: float,
-    result_bytes: int = 0,
+    result_bytes: int,
     rounds: int,
     progress: Progress,
-) -> MapReport:
-    """Measure some rounds."""
-    taken = []
-    for number in range(rounds):
-        taken.append(await asyncio.to_thread(map_round, cluster, units, unit_ms, result_bytes))
-        progress(number + 1)
-    return MapReport(
-        ratio=spread([each.ratio for each in taken], 2),
-        units_per_second=spread([each.units_per_second for each in taken], 1),
-        tasks_per_second=spread([each.tasks_per_second for each in taken], 1),
-        read_back_s=spread([each.read_back_s for each in taken], 2),
-        units_per_key=spread([units / each.keys for each in taken], 1),
-        program_growth_mib=spread([each.program_growth_bytes / MIB for each in taken], 1),
-        coordinator_growth_mib=spread([each.coordinator_growth_bytes / MIB for each in taken], 1),
-        units=units,
-        unit_ms=unit_ms,
-        result_bytes=result_bytes,
-        rounds=rounds,
-    )
+) -> Report:
+    """Measure some rounds of `map_round`."""
+    one_round = partial(asyncio.to_thread, map_round, cluster.name, units, unit_ms, result_bytes)
+    result = await run_case(one_round, rounds, progress)
+    return {
+        **result.spreads(ratio=2, units_per_second=1, tasks_per_second=1, read_back_s=2),
+        "units_per_key": spread([units / keys for keys in result.values("keys")], 1),
+        **{
+            f"{name}_mib": spread([size / MIB for size in result.values(f"{name}_bytes")], 1)
+            for name in ("program_growth", "coordinator_growth")
+        },
+        "units": units,
+        "unit_ms": unit_ms,
+        "result_bytes": result_bytes,
+        "rounds": rounds,
+    }
 
 
-def map_round(cluster: str, units: int, unit_ms: float, result_bytes: int = 0) -> MapRound:
+def map_round(cluster: str, units: int, unit_ms: float, result_bytes: int = 0) -> Figures:
     """Run plain tasks, then a batch, and read it back; raises ClusterError for a wrong result."""
     name, job = f"bench-{uuid.uuid4().hex[:8]}", _Job(units, unit_ms, result_bytes)
     plain = job._replace(units=min(units, MAX_TASKS * (ROWS_PER_CALL if result_bytes else 1)))
     plain_s = in_new_program(_time_plain_tasks, plain)
-    took_s, *sizes = in_new_program(_time_durable_map, cluster, name, job)
-    read_back_s = in_new_program(_read_back, cluster, name, job)
+    took_s, keys, program, coordinator = in_new_program(_time_durable_map, cluster, name, job)
     ours, theirs = units / took_s, plain.units / plain_s
-    return MapRound(ours, theirs, ours / theirs, read_back_s, *sizes)
+    return {
+        "units_per_second": ours,  # from the call of `map` to its last result
+        "tasks_per_second": theirs,
+        "ratio": ours / theirs,
+        # For a new program: to connect, call `map` again, and get all results.
+        "read_back_s": in_new_program(_read_back, cluster, name, job),
+        "keys": keys,  # of the batch in the store
+        "program_growth_bytes": program,  # the most memory above that at the start
+        "coordinator_growth_bytes": coordinator,
+    }
 
 
 def in_new_program(function: Callable[..., Any], *arguments: Any) -> Any:

@@ -3,32 +3,17 @@
 import asyncio
 import contextlib
 from time import perf_counter
-from typing import Any
-
-import msgspec
-import ray
 
 import raycons
 from raycons.aio import AsyncCluster
 from raycons.errors import QueueEmpty
 from raycons.lab.bench.harness.collector import collector_paused
-from raycons.lab.bench.harness.placement import on_this_node
-from raycons.lab.bench.runs import Progress, Spread, spread
+from raycons.lab.bench.harness.processes import ProcessPool
+from raycons.lab.bench.runs import Figures, Progress, Report, run_case
 
 QUEUE = "bench"
 IDLE_S = 2.0  # after which a worker without items ends
 POLL_S = 0.005
-
-
-class QueueReport(msgspec.Struct, frozen=True, kw_only=True):
-    """The median of the rounds, with its range."""
-
-    items_per_second: Spread
-    workers: int
-    batch: int  # how many items a worker takes at once
-    items: int  # in each round
-    value_bytes: int
-    rounds: int
 
 
 class Worker:
@@ -59,35 +44,35 @@ async def queue_report(
     value_bytes: int,
     rounds: int,
     progress: Progress,
-) -> QueueReport:
-    """Put items while `workers` processes take them."""
-    kind: Any = ray.remote(**on_this_node())(Worker)
-    processes = [kind.remote(cluster.name) for _ in range(workers)]
+) -> Report:
+    """Put items while `workers` processes take them, `batch` at a time."""
     queue = cluster.queue(QUEUE, codec="bytes")
-    rates = []
-    for number in range(rounds + 1):
-        working = [each.work.remote(batch) for each in processes]
+
+    async def pass_items() -> float:
         with collector_paused():
             begun = perf_counter()
             await queue.put_all(bytes(value_bytes) for _ in range(items))
             while left := sum((await queue.length())[1:]):
                 # A poll costs as much as a worker's request, so poll rarely until near the end.
-                spent_s = perf_counter() - begun
-                await asyncio.sleep(
-                    max(POLL_S, spent_s * min(left / max(items - left, 1) / 2, 0.5))
-                )
-            rates.append(items / (perf_counter() - begun))
-        taken = sum([await each for each in working])
-        if taken != items:  # an item that two workers took counts twice
-            raise AssertionError(f"{items} items were put, and {taken} taken")
-        progress(number)
-    for each in processes:
-        ray.kill(each)
-    return QueueReport(
-        items_per_second=spread(rates[1:], 0),  # the first round warms up
-        workers=workers,
-        batch=batch,
-        items=items,
-        value_bytes=value_bytes,
-        rounds=rounds,
-    )
+                share = min(left / max(items - left, 1) / 2, 0.5)
+                await asyncio.sleep(max(POLL_S, (perf_counter() - begun) * share))
+            return items / (perf_counter() - begun)
+
+    async def one_round() -> Figures:
+        taken, rate = await asyncio.gather(pool.call("work", batch), pass_items())
+        if sum(taken) != items:  # an item that two workers took counts twice
+            raise AssertionError(f"{items} items were put, and {sum(taken)} taken")
+        return {"items_per_second": rate}
+
+    with ProcessPool(Worker, cluster.name) as pool:
+        pool.use_local_actors(workers)
+        await one_round()  # a warm-up
+        result = await run_case(one_round, rounds, progress)
+    return {
+        **result.spreads(items_per_second=0),
+        "workers": workers,
+        "batch": batch,
+        "items": items,  # in each round
+        "value_bytes": value_bytes,
+        "rounds": rounds,
+    }

@@ -8,16 +8,15 @@ import os
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
-import msgspec
 import ray
 
 from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.harness.scratch import scratch_directory
-from raycons.lab.bench.runs import Progress, Spread, spread
+from raycons.lab.bench.runs import Figures, Progress, Report, run_cases
 from raycons.runtime.system.python import PYTHON, with_path
 
 TIMEOUT_S = 180.0
@@ -47,53 +46,33 @@ _FIND_ACTOR = _TIMED.format(
 )
 
 
-class StartTime(msgspec.Struct, frozen=True):
-    """One situation, over its rounds."""
-
-    situation: str
-    raycons_s: Spread
-    ray_alone_s: Spread
-    added_s: Spread  # round by round
-
-
-class _Situation(NamedTuple):
-    name: str
-    ours: Callable[[], Awaitable[float]]
-    alone: Callable[[], Awaitable[float]]
-
-
-async def start_report(cluster: AsyncCluster, rounds: int, progress: Progress) -> list[StartTime]:
+async def start_report(cluster: AsyncCluster, *, rounds: int, progress: Progress) -> list[Report]:
     """Time each situation in turns with Ray alone; raises ClusterError if a program fails."""
     name, here = cluster.name, ray.get_runtime_context().gcs_address
     kind: Any = ray.remote(**on_this_node())(type("Idle", (), {}))
     actor = kind.options(name=name, namespace=name).remote()
     await actor.__ray_ready__.remote()
 
-    def programs(situation: str, address: str, *sources: str) -> _Situation:
-        return _Situation(situation, *(partial(_program, each, name, address) for each in sources))
+    async def pair(
+        timed: Callable[[Any], Awaitable[float]], ours: object, alone: object
+    ) -> Figures:
+        ours_s, alone_s = await timed(ours), await timed(alone)
+        return {"raycons_s": ours_s, "ray_alone_s": alone_s, "added_s": ours_s - alone_s}
 
-    situations = (
-        programs("no Ray runs", "local", _START, _START_ACTORS),
-        programs("Ray runs", here, _START, _START_ACTORS),
-        programs("Ray and the cluster run", here, _CONNECT, _FIND_ACTOR),
-        _Situation("a task's first call", *(partial(_task, name, ours) for ours in (True, False))),
-    )
-    times: dict[str, list[tuple[float, float]]] = {each.name: [] for each in situations}
+    new_ray, this_ray = (partial(_program, name=name, address=it) for it in ("local", here))
+    situations = {
+        "no Ray runs": partial(pair, new_ray, _START, _START_ACTORS),
+        "Ray runs": partial(pair, this_ray, _START, _START_ACTORS),
+        "Ray and the cluster run": partial(pair, this_ray, _CONNECT, _FIND_ACTOR),
+        "a task's first call": partial(pair, partial(_task, name), True, False),
+    }
     try:
-        for number in range(rounds):
-            for each in situations:
-                times[each.name].append((await each.ours(), await each.alone()))
-            progress(number + 1)
+        results = await run_cases(situations, rounds, progress)
     finally:
         ray.kill(actor)
     return [
-        StartTime(
-            situation,
-            spread([ours for ours, _ in pairs], 2),
-            spread([alone for _, alone in pairs], 2),
-            spread([ours - alone for ours, alone in pairs], 2),
-        )
-        for situation, pairs in times.items()
+        {"situation": situation, **result.spreads(raycons_s=2, ray_alone_s=2, added_s=2)}
+        for situation, result in results.items()
     ]
 
 

@@ -6,21 +6,24 @@ runs only for a round, because its elections would disturb other measurements.
 
 import asyncio
 import os
-from collections.abc import Mapping
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from multiprocessing import get_context
 
 import msgspec
-import numpy as np
 
 from raycons.aio import AsyncCluster
 from raycons.errors import ChangeInProgress
-from raycons.lab.bench.availability.failover import Milliseconds, Trial, milliseconds, run_trials
+from raycons.lab.bench.availability.failover import (
+    VALUE_BYTES,
+    failover_trials,
+    run_trials,
+    trials_measurement,
+)
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
-from raycons.lab.bench.availability.node_failures import lose_nodes
+from raycons.lab.bench.availability.node_failures import on_own_nodes
 from raycons.lab.bench.harness.connections import open_connections
-from raycons.lab.bench.runs import FailoverReport, phase_durations, write_operation
+from raycons.lab.bench.keys.loads import write_operation
 from raycons.lab.bench.suite.elections.cases import ElectionCase, FailoverCase
 from raycons.lab.bench.suite.elections.timeline import CLIENTS, record_acknowledgements
 from raycons.lab.bench.suite.leaders import place_leader
@@ -29,10 +32,10 @@ from raycons.lab.bench.suite.loads.processes import ClientProcessPool
 from raycons.lab.bench.suite.nodes import node_use, probe_all
 from raycons.lab.bench.suite.plan import NotMeasurable
 from raycons.lab.bench.suite.runner import Measurement
+from raycons.lab.chaos.nodes import Nodes
 from raycons.runtime.cluster.status import ClusterStatus
 from raycons.runtime.system.python import safe_spawning
 
-VALUE_BYTES = 64
 # Other load is measured for this long before the trials, in which restarts would count as such.
 PROBE_S = 0.5
 
@@ -43,7 +46,7 @@ async def measure_elections(clusters: LoadRunner, planned: ElectionCase) -> Meas
     Raises ClusterError if service did not return, or if the fault is not possible.
     """
     if planned.fault == "node":
-        return summarize_round(await _lose_nodes(planned))
+        return await _lose_nodes(planned)
     cluster = await clusters.cluster_of(planned)
     if planned.load is None:
         return await _measure_trials(cluster, planned)
@@ -94,7 +97,7 @@ async def _measure_trials(
     return msgspec.structs.replace(trials_measurement(trials), nodes=nodes, leader=leader)
 
 
-async def _lose_nodes(planned: ElectionCase) -> FailoverReport:
+async def _lose_nodes(planned: ElectionCase) -> Measurement:
     """Run the trials in another process, because they need a Ray of their own."""
     if "RAY_ADDRESS" in os.environ:
         raise NotMeasurable(
@@ -103,37 +106,10 @@ async def _lose_nodes(planned: ElectionCase) -> FailoverReport:
         )
     with safe_spawning():
         pool = ProcessPoolExecutor(1, mp_context=get_context("spawn"))
-        losing = pool.submit(lose_nodes, planned.shape, planned.trials)
+        losing = pool.submit(on_own_nodes, planned.shape, partial(_kill_nodes, planned.trials))
     with pool:
         return await asyncio.wrap_future(losing)
 
 
-def summarize_round(report: FailoverReport) -> Measurement:
-    """A round's figures: the median of each part, without unknown parts."""
-    parts = {
-        "detection_ms": report.detection_ms,
-        "election_ms": report.election_ms,
-        "first_commit_ms": report.first_commit_ms,
-    }
-    return _measurement(report.failover_ms, parts, report.restless / report.trials)
-
-
-def trials_measurement(trials: list[Trial]) -> Measurement:
-    """The same from the trials of a round."""
-    whole = milliseconds([trial.failover_s for trial in trials])
-    restless = sum(trial.restless for trial in trials)
-    return _measurement(whole, phase_durations(trials), restless / len(trials))
-
-
-def _measurement(
-    whole: Milliseconds, parts: Mapping[str, Milliseconds | None], restless_share: float
-) -> Measurement:
-    return Measurement(
-        figures={
-            "p50_ms": whole.p50,
-            "max_ms": whole.max,
-            **{name: part.p50 for name, part in parts.items() if part is not None},
-            "restless_percent": round(100 * restless_share, 1),
-        },
-        samples=np.array(whole.samples) / 1e3,
-    )
+async def _kill_nodes(count: int, cluster: AsyncCluster, nodes: Nodes) -> Measurement:
+    return await (await failover_trials(cluster, "node", nodes))(count)

@@ -7,45 +7,43 @@ no connection can take a same-host shortcut. All hosts share this computer's cor
 import contextlib
 from collections.abc import AsyncIterator
 
-import msgspec
 import ray
 import uvloop
 
 from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError
-from raycons.lab.bench.availability.failover import Milliseconds, milliseconds, run_trials
-from raycons.lab.bench.availability.faults import FaultKind, LeaderFaultInjector
+from raycons.lab.bench.availability.failover import failover_report
+from raycons.lab.bench.availability.faults import FaultKind
 from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.harness.scratch import scratch_directory
-from raycons.lab.bench.runs import FailoverReport, Progress, summarize_trials, write_operation
+from raycons.lab.bench.runs import Figures, Progress, Report
 from raycons.lab.bench.suite.elections.etcd import measure_trial
-from raycons.lab.bench.suite.loads.cases import DEFAULT_VALUE_BYTES
 from raycons.lab.bench.suite.peers.etcd import ETCD, MEMBERS
 from raycons.lab.bench.suite.peers.serving import worker_niceness
 from raycons.lab.bench.suite.setups import Setup
 from raycons.lab.chaos.hosts import LocalHosts, host_of
 
 
-class HostsReport(FailoverReport, frozen=True, kw_only=True):
-    """The failovers of raycons, and those of etcd at the same election timeout."""
-
-    etcd_failover_ms: Milliseconds
-    etcd_version: str
-
-
-def compare_between_hosts(
-    shape: Shape, fault: FaultKind, count: int, progress: Progress
-) -> HostsReport:
+def compare_between_hosts(shape: Shape, fault: FaultKind, count: int, progress: Progress) -> Report:
     """Run `count` trials with each system, in a process that has not joined Ray.
 
     Raises NotInstalled without etcd, and ClusterError if virtual hosts are not possible.
     """
     version = ETCD.find()
+
+    async def alternate() -> Report:
+        timeout_ms, niceness = Setup(shape).election_timeout_ms, await worker_niceness()
+
+        async def etcd() -> Figures:
+            return {"p50_ms": 1e3 * await measure_trial(fault, timeout_ms, niceness, hosts)}
+
+        async with remote_cluster(hosts, shape) as cluster:
+            return await failover_report(
+                cluster, fault=fault, trials=count, progress=progress, peers={"etcd": etcd}
+            )
+
     with scratch_directory("hosts") as root, LocalHosts(root, 1 + len(MEMBERS)) as hosts:
-        ours, theirs = uvloop.run(_alternate(hosts, shape, fault, count, progress))
-    return HostsReport(
-        **msgspec.structs.asdict(ours), etcd_failover_ms=theirs, etcd_version=version
-    )
+        return uvloop.run(alternate()) | {"etcd_version": version}
 
 
 @contextlib.asynccontextmanager
@@ -57,19 +55,3 @@ async def remote_cluster(hosts: LocalHosts, shape: Shape) -> AsyncIterator[Async
         if shape.transport == "tcp" and homes != hosts.remote():
             raise ClusterError(f"the members must run on three hosts, but run on {sorted(homes)}")
         yield cluster
-
-
-async def _alternate(
-    hosts: LocalHosts, shape: Shape, fault: FaultKind, count: int, progress: Progress
-) -> tuple[FailoverReport, Milliseconds]:
-    timeout_ms, niceness = Setup(shape).election_timeout_ms, await worker_niceness()
-    ours, theirs_s = [], []
-    async with remote_cluster(hosts, shape) as cluster:
-        status = await cluster.status()
-        faults = LeaderFaultInjector(cluster, fault, len(status.members))
-        write = write_operation(cluster, DEFAULT_VALUE_BYTES)
-        for trial in range(count):
-            ours += await run_trials(write, faults, count=1)
-            theirs_s.append(await measure_trial(fault, timeout_ms, niceness, hosts))
-            progress(trial + 1)
-    return summarize_trials(fault, ours, status), milliseconds(theirs_s)

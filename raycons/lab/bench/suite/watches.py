@@ -1,10 +1,14 @@
-"""Cases with different numbers of watchers."""
+"""Measures how soon changes reach different numbers of watchers."""
 
 from collections.abc import Iterator
 
+from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.arena import Shape
+from raycons.lab.bench.keys.watchers import measure_deliveries
+from raycons.lab.bench.suite.latencies import measurement
 from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.bench.suite.records import Case
+from raycons.lab.bench.suite.runner import Measurement
 
 PROCESSES = 10
 ROUND_OVERHEAD_S = 4.0  # to start and end the processes
@@ -28,6 +32,11 @@ class WatchCase(PlannedCase, frozen=True, kw_only=True):
     def round_s(self) -> float:
         """The approximate duration of a round."""
         return ROUND_OVERHEAD_S + self.changes / CHANGES_PER_SECOND
+
+    async def measure(self, cluster: AsyncCluster) -> Measurement:
+        """Measure the latencies of all deliveries. Raises the errors of clients and puts."""
+        taken = await measure_deliveries(cluster, self.watchers, self.processes, self.changes)
+        return measurement(taken.deliveries_s.ravel())
 
 
 def quick() -> Iterator[WatchCase]:

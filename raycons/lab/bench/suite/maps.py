@@ -1,10 +1,16 @@
-"""Cases with different numbers and durations of units."""
+"""Compares parallel maps with plain Ray tasks, for different numbers and durations of units."""
 
+import asyncio
 from collections.abc import Iterator
 
+import numpy as np
+
+from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.bench.suite.records import Case
+from raycons.lab.bench.suite.runner import Measurement
+from raycons.lab.bench.work.maps import map_round
 
 # What a host with two cores takes.
 ROUND_OVERHEAD_S = 8.0  # for the processes and the plain tasks
@@ -24,6 +30,13 @@ class MapCase(PlannedCase, frozen=True, kw_only=True):
         """The approximate duration of a round."""
         both_s = 2 * self.unit_ms / 1e3 / SLOTS
         return ROUND_OVERHEAD_S + self.units * (1 / UNITS_PER_SECOND + both_s)
+
+    async def measure(self, cluster: AsyncCluster) -> Measurement:
+        """Measure one round; its only sample is the duration of the batch."""
+        taken = await asyncio.to_thread(map_round, cluster.name, self.units, self.unit_ms)
+        figures = {name: round(value, 3) for name, value in taken.items()}
+        figures = {"operations_per_second": figures.pop("units_per_second"), **figures}
+        return Measurement(figures, samples=np.array([self.units / taken["units_per_second"]]))
 
 
 def quick() -> Iterator[MapCase]:

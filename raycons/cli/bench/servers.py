@@ -1,0 +1,132 @@
+"""`raycons bench transactions`, `dashboard` and `archive`, which each start another server."""
+
+from typing import Any
+
+import click
+from rich.table import Table
+
+from raycons.cli.bench.options import BenchTarget, cluster_options, comma_separated
+from raycons.cli.bench.running import rows_table, run_benchmark
+from raycons.cli.dashboard import check_extra
+from raycons.cli.output import Format, emit, fields, format_option, note
+
+PARTS = ("cost", "lag", "continuing", "repeated")  # of `archive`
+
+
+@click.command()
+@click.option(
+    "--clients",
+    callback=comma_separated(click.IntRange(min=1)),
+    default="1,16",
+    show_default=True,
+    help="One or more numbers, separated by commas.",
+)
+@click.option(
+    "--seconds",
+    type=click.FloatRange(min=0, min_open=True),
+    default=0.25,
+    show_default=True,
+    help="The duration of each measurement.",
+)
+@click.option("--rounds", type=click.IntRange(min=1), default=40, show_default=True)
+@cluster_options
+@format_option
+def transactions(**options: Any) -> None:
+    """Compare transactions with plain two-phase commit.
+
+    Alternating rounds transfer money between two temporary PostgreSQL servers. PostgreSQL must be
+    installed on this host: `apt-get install postgresql`.
+    """
+    from raycons.lab.bench.databases.postgres import PostgresServer
+    from raycons.lab.bench.databases.transfers import transfer_report
+
+    async def benchmark(cluster: Any, **given: Any) -> object:
+        with PostgresServer() as left, PostgresServer() as right:
+            return await transfer_report(cluster, (left, right), **given)
+
+    def table(report: Any) -> Table:
+        ratios = "p50, ratio", "plain + a put, ratio"
+        columns = *ratios, "raycons, ms", "plain, ms", "raycons/s", "plain/s"
+        caption = f"median and range of {report['rounds']} rounds"
+        rows = report["transfers"]
+        return rows_table("clients", columns, rows, caption=caption, caption_justify="left")
+
+    run_benchmark(benchmark, "with and without raycons, alternating", table, **options)
+
+
+@click.command()
+@click.option(
+    "--units",
+    type=click.IntRange(min=10),
+    default=1_000_000,
+    show_default=True,
+    help="The number of units in the job, of which a tenth fail. The benchmark also creates as "
+    "many keys, half as many items, and one queue per 500 units.",
+)
+@click.option(
+    "--seconds",
+    type=click.FloatRange(min=0.1),
+    default=1,
+    show_default=True,
+    help="Seconds per load.",
+)
+@click.option("--rounds", type=click.IntRange(min=1), default=60, show_default=True)
+@cluster_options
+@format_option
+def dashboard(place: BenchTarget, **options: Any) -> None:
+    """Measure the dashboard's response times and its effect on writes.
+
+    Rounds of writes alternate between ten open pages and none.
+    """
+    if place.name is not None:
+        raise click.UsageError(
+            "this benchmark fills a cluster with data, so it creates its own: omit --name"
+        )
+    check_extra()
+    from raycons.lab.bench.dashboard import dashboard_report
+
+    run_benchmark(dashboard_report, "rounds of writes", place=place, **options)
+
+
+@click.command()
+@click.option(
+    "--only",
+    type=click.Choice(PARTS),
+    multiple=True,
+    help="Measure this part; may be repeated.  [default: all]",
+)
+@click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
+@click.option(
+    "--seconds",
+    type=click.FloatRange(min=0, min_open=True),
+    default=3.0,
+    show_default=True,
+    help="How long to write in each round.",
+)
+@click.option(
+    "--units",
+    type=click.IntRange(min=1),
+    default=50_000,
+    show_default=True,
+    help="The number of units per job.",
+)
+@click.option(
+    "--size-mib",
+    type=click.IntRange(min=1),
+    default=1024,
+    show_default=True,
+    help="The size of the cluster to recover; needs ten times as much free disk space.",
+)
+@format_option
+def archive(
+    only: tuple[str, ...], rounds: int, seconds: float, units: int, size_mib: int, form: Format
+) -> None:
+    """Measure an archive's overhead, lag and recovery time.
+
+    This always starts its own Ray instance and a temporary S3 server, so `minio` must be on PATH.
+    """
+    from raycons.lab.bench.archive.measuring import ArchivePlan, archive_report
+
+    plan = ArchivePlan(only or PARTS, rounds, seconds, units, size_mib)
+    report = archive_report(plan, lambda part: note(f"measuring: {part}"))
+    emit(report, form, lambda: fields(report))
