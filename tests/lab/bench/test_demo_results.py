@@ -6,7 +6,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from raycons.lab.bench.demo.results import save_results
+from raycons.lab.bench.demo.run import save_results
 from raycons.lab.bench.harness.workload import ClosedLoopResult
 from raycons.lab.bench.suite.elections.timeline import failover_measurement
 from raycons.lab.bench.suite.records import ResultStore

@@ -3,8 +3,7 @@
 import pytest
 import uvloop
 
-from raycons.lab.bench.suite.growth.cases import growth_case
-from raycons.lab.bench.suite.growth.measuring import measure
+from raycons.lab.bench.suite.growth import growth_case, measure
 
 
 @pytest.mark.long

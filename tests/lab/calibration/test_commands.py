@@ -17,9 +17,9 @@ from raycons.lab.bench.coordination import locks
 from raycons.lab.bench.coordination.limiters import steady_rate
 from raycons.lab.bench.harness.workload import closed_loop_result
 from raycons.lab.bench.keys import large, loads
+from raycons.lab.bench.suite import growth
 from raycons.lab.bench.suite.blocking import processes as blocking
 from raycons.lab.bench.suite.elections import timeline
-from raycons.lab.bench.suite.growth import measuring as growth
 from raycons.lab.bench.suite.peers import serving
 from raycons.lab.bench.suite.peers.cases import PeerCase, comparison_cases
 from raycons.lab.bench.suite.peers.contract import Client

@@ -12,8 +12,12 @@ from typing import Any
 import pytest
 
 from raycons.lab import Node, Results, load, sweep
-from raycons.lab.report.analysis.fairness import BATCHING, CLIENT_TIMEOUT, CLOSED_CONNECTION
-from raycons.lab.report.analysis.labeling import labeled
+from raycons.lab.report.analysis.labeling import (
+    BATCHING,
+    CLIENT_TIMEOUT,
+    CLOSED_CONNECTION,
+    labeled,
+)
 from raycons.lab.report.content.latencies import latency_sections
 from raycons.lab.report.first_screen.highlights import highlights
 from raycons.lab.report.loading import read

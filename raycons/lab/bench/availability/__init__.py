@@ -7,5 +7,4 @@ node_failures           failovers after the loss of a Ray node
 figure_16               simulates the elections in that figure of the Raft paper
 partition               both sides of a partition
 partition_records       saves the requests during a partition, for a report
-partitioned_transport   cuts a client off from some members
 """

@@ -12,8 +12,8 @@ clients are in this process, so they share a clock.
 import asyncio
 import contextlib
 from bisect import bisect_right
-from collections.abc import Awaitable, Callable
-from typing import NamedTuple
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
@@ -21,7 +21,6 @@ import numpy.typing as npt
 
 from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError, RayconsError
-from raycons.lab.bench.availability.partitioned_transport import PartitionedClientTransport
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.keys.loads import ReadFreshness
 from raycons.runtime.client.settings import ClientSettings
@@ -30,7 +29,7 @@ from raycons.runtime.cluster.connection import find_live_members, serving_member
 from raycons.runtime.cluster.member_actors import ClusterSpec
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.member.ray_support.rediscovery import addresses
-from raycons.runtime.transport.contract import ClientHandler, PeerId
+from raycons.runtime.transport.contract import Address, ClientHandler, ClientTransport, PeerId
 
 KEY = "bench/cap"
 WRITES = "write"
@@ -82,6 +81,63 @@ class CapReport(msgspec.Struct, frozen=True, kw_only=True):
     timeout_ms: float
     replicas: int
     protocol: str
+
+
+class PartitionedClientTransport:
+    """Implements `ClientTransport` on top of another one, and is the handler of that one.
+
+    After a cut, connections stay open and silent, because neither side can tell a cut cable from a
+    slow one. The members have a `gate` for the same purpose.
+    """
+
+    def __init__(
+        self, make: Callable[[ClientHandler], ClientTransport], handler: ClientHandler
+    ) -> None:
+        self._handler = handler
+        self._severed: Collection[PeerId] = ()
+        self._inner = make(self)
+
+    def partition(self, members: Collection[PeerId]) -> None:
+        """Drop all messages to and from these members from now on, and only those."""
+        self._severed = frozenset(members)
+
+    # --- ClientTransport --------------------------------------------------------------------------
+
+    def send(self, member: PeerId, message: Any) -> None:
+        """See ClientTransport."""
+        if member not in self._severed:
+            self._inner.send(member, message)
+
+    def why_unreachable(self, member: PeerId) -> str | None:
+        """See ClientTransport."""
+        return self._inner.why_unreachable(member)
+
+    def flush(self) -> None:
+        """See ClientTransport."""
+        self._inner.flush()
+
+    def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:
+        """See ClientTransport."""
+        self._inner.update_addresses(addresses)
+
+    async def close(self) -> None:
+        """See ClientTransport."""
+        await self._inner.close()
+
+    # --- ClientHandler ----------------------------------------------------------------------------
+
+    def connected(self, member: PeerId) -> None:
+        """See ClientHandler."""
+        self._handler.connected(member)
+
+    def lost(self, member: PeerId) -> None:
+        """See ClientHandler."""
+        self._handler.lost(member)
+
+    def received(self, member: PeerId, message: Any) -> None:
+        """See ClientHandler."""
+        if member not in self._severed:
+            self._handler.received(member, message)
 
 
 class _AcknowledgedWrites:

@@ -3,7 +3,5 @@
 comparison     `raycons demo --compare`: throughput, latency and failover of Raft and MultiPaxos
 time_slices    alternates that demo's loads between the clusters
 run            `raycons demo`: load, faults, a full restart, and a proof that no data was lost
-killed_job     checks that a job outlives its program
-lost_cluster   checks that a job outlives its cluster
-results        saves the results as a suite, for a report
+killed_job     checks that a job outlives its program, and its cluster
 """

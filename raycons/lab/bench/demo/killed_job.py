@@ -1,6 +1,7 @@
 """A program starts a job over files and is killed. The work goes on, and another one gets it.
 
-Without pyarrow, the job is a `map` over the same numbers.
+Without pyarrow, the job is a `map` over the same numbers. Another job loses its Ray and all its
+disks, and the same program then finishes it from a folder.
 """
 
 import asyncio
@@ -19,6 +20,7 @@ from raycons.aio import AsyncCluster
 from raycons.features.jobs.maps.progress import Progress
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.harness.scratch import scratch_directory
+from raycons.lab.chaos.losses.run import LossPlan, run_losses
 from raycons.lab.chaos.proofs import Proof
 
 NAME = "squares"
@@ -29,6 +31,8 @@ RUNS = "squares/runs"  # counts the calls of the function
 KILLED = "squares/killed"
 POLL_INTERVAL_S = 0.05
 TIMEOUT_S = 120.0
+# The job syncs, so the proof shows that results from before the loss were kept.
+LOSS = LossPlan(losses=1, parts=("sync",), work_s=(1.0, 1.0), interrupts_starts=False)
 
 
 class Program:
@@ -121,3 +125,11 @@ def check_results(results: Sequence[int], before: int, runs: int, files: int = 0
         f"{before} of {UNITS} {noun} were done at the kill; {right} correct results from {runs} "
         "calls",
     )
+
+
+def check_job_outlives_cluster() -> Proof:
+    """Run a map in another Ray, lose everything but its archive, and prove that it goes on."""
+    with scratch_directory("loss") as scratch:
+        report = run_losses({}, LOSS, scratch=scratch, progress=lambda done, doing: None)
+    claim = "a job resumed from its archive after losing Ray and all disks"
+    return Proof(claim, report.verdict, report.proofs[-1].detail)

@@ -8,10 +8,11 @@ import asyncio
 import contextlib
 import time
 import uuid
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 
 import msgspec
+import numpy as np
 
 from raycons import aio
 from raycons.aio import AsyncCluster
@@ -20,16 +21,20 @@ from raycons.lab.bench.availability.failover import Milliseconds, RecoveryTimer,
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.bench.availability.phases import Interruption
 from raycons.lab.bench.coordination.handover import KEY, check_mutual_exclusion, measure_handovers
-from raycons.lab.bench.demo.killed_job import check_job_resumes
-from raycons.lab.bench.demo.lost_cluster import check_job_outlives_cluster
-from raycons.lab.bench.demo.results import save_results
+from raycons.lab.bench.demo.killed_job import check_job_outlives_cluster, check_job_resumes
 from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
-from raycons.lab.bench.harness.workload import LoadReport, summarize
-from raycons.lab.bench.keys.loads import write_load, write_operation
+from raycons.lab.bench.harness.workload import ClosedLoopResult, LoadReport, summarize
+from raycons.lab.bench.keys.loads import WARM_UP_S, write_load, write_operation
+from raycons.lab.bench.runs import save_round
+from raycons.lab.bench.suite.elections.cases import election_case, failover_case
 from raycons.lab.bench.suite.elections.timeline import record_acknowledgements
 from raycons.lab.bench.suite.environment import describe_environment
-from raycons.lab.bench.suite.records import ResultStore
+from raycons.lab.bench.suite.latencies import measurement
+from raycons.lab.bench.suite.loads.cases import closed_loop_case, with_duration
+from raycons.lab.bench.suite.plan import Plan, PlannedCase
+from raycons.lab.bench.suite.records import CheckResult, Environment, ResultStore
+from raycons.lab.bench.suite.runner import Measurement, begin_suite
 from raycons.lab.chaos.faults import FaultKind, fault_on_server, wait_until_healthy
 from raycons.lab.chaos.ledger import Ledger, audit, entries, tallies
 from raycons.lab.chaos.proofs import Proof, check_replicas_equal
@@ -258,3 +263,38 @@ def _report(
         transport="tcp",
         elapsed_s=round(time.perf_counter() - began, 1),
     )
+
+
+def save_results(
+    records: ResultStore,
+    environment: Environment,
+    *,
+    load: ClosedLoopResult,
+    kills_s: Sequence[float],
+    partition_s: float,
+    around_a_kill: Measurement,
+    proofs: Sequence[Proof],
+) -> None:
+    """Write the results into an empty directory, as a suite with one round of each case."""
+    writes = closed_loop_case("write", clients=load.clients)
+    timeline = failover_case("kill", clients=load.clients, connections=1)
+    measured: tuple[tuple[PlannedCase, Measurement], ...] = (
+        (
+            with_duration(writes, load.seconds, WARM_UP_S),
+            measurement(load.latencies_s, operations_per_second=load.operations_per_second),
+        ),
+        (election_case("kill", trials=len(kills_s)), _wait_measurement(kills_s)),
+        (election_case("partition", trials=1), _wait_measurement([partition_s])),
+        (msgspec.structs.replace(timeline, before_s=OBSERVED_S, after_s=OBSERVED_S), around_a_kill),
+    )
+    plan = Plan(profile="demo", cases=tuple(planned for planned, _ in measured), rounds=1)
+    claims = tuple(CheckResult(proof.claim, proof.holds, proof.detail) for proof in proofs)
+    records.begin(msgspec.structs.replace(begin_suite(records, plan, environment), claims=claims))
+    save_round(records, measured)
+
+
+def _wait_measurement(seconds: Sequence[float]) -> Measurement:
+    waits_ms = 1e3 * np.array(seconds)
+    figures = {"p50_ms": float(np.median(waits_ms)), "max_ms": float(waits_ms.max())}
+    rounded = {name: round(value, 1) for name, value in figures.items()}
+    return Measurement(figures=rounded, samples=np.array(seconds))

@@ -6,7 +6,6 @@ hosts              obtains and holds the nodes for members and clients
 reaper             removes temporary clusters after their driver has died
 placement          keeps the processes of comparisons on this host
 scratch            temporary directories on a real disk
-disks              warns if disks are too slow
 workload           closed and open loops of one process
 collector          pauses garbage collection during a load
 connections        gives clients their own connections

@@ -20,7 +20,6 @@ from raycons.errors import ClusterError, ClusterNotFound
 from raycons.features.api.arguments import parse_etcd_argument, settings_of_start
 from raycons.features.api.lifecycle import start_cluster
 from raycons.features.api.quorums import fit_members, parse_quorums
-from raycons.lab.bench.harness.disks import warn_of_slow_disks
 from raycons.lab.bench.harness.hosts import HostReservation, despite_dying_nodes, naming_hosts
 from raycons.lab.bench.harness.reaper import remove_after_driver
 from raycons.lab.bench.harness.scratch import scratch_directory
@@ -38,6 +37,7 @@ from raycons.runtime.cluster.member_actors import MAKE_S
 from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray, start_local_ray
 from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
 from raycons.runtime.cluster.settings import ClusterSettings, Protocol, Storage, TransportKind
+from raycons.runtime.cluster.supervision.slow_disks import slow_sync_s
 from raycons.runtime.ray_internals import patches
 
 START_TIMEOUT_S = MAKE_S + 30.0  # leaves the supervisor time to report a member that hangs
@@ -219,12 +219,27 @@ async def _new_cluster(
                     lambda: start(name, settings, timeout_s=timeout_s)
                 )
             async with cluster:
-                await warn_of_slow_disks(cluster)
+                await _warn_of_slow_disks(cluster)
                 yield cluster
         finally:  # also after an interrupted start
             with contextlib.suppress(ClusterNotFound):
                 await despite_dying_nodes(lambda: aio.stop(name, destroy=True, path=root))
             cancel_removal()
+
+
+async def _warn_of_slow_disks(cluster: AsyncCluster) -> None:
+    """Warn if a sync takes too long for elections."""
+    status = await cluster.status()
+    settings = cluster.cluster_spec.settings
+    sync_s = slow_sync_s(settings, [replica.sync_s for replica in status.replicas])
+    if sync_s:
+        timeout_s = settings.raft.election_timeout_s
+        warnings.warn(
+            f"a disk sync takes {sync_s:.2g} s, too long for elections with a timeout of "
+            f"{timeout_s:g} s: the results mostly reflect the disk; set RAYCONS_HOME to measure on "
+            "another one",
+            stacklevel=2,
+        )
 
 
 async def _start_unsupervised(

@@ -19,7 +19,7 @@ elections/     failovers
 blocking/      blocking calls from many processes
 watches        the latency of watches
 maps           parallel maps
-growth/        costs that grow with the data
+growth         costs that grow with the data
 peers/         other systems, for comparison
 
 They share these:

@@ -6,13 +6,13 @@ from collections.abc import AsyncIterator
 from msgspec.structs import replace
 from rich.console import Console
 
+from raycons.lab.bench.suite import growth
 from raycons.lab.bench.suite.blocking.cases import BlockingCase
 from raycons.lab.bench.suite.blocking.measuring import BlockingRunner
 from raycons.lab.bench.suite.elections import etcd
 from raycons.lab.bench.suite.elections.cases import ElectionCase, EtcdElectionCase, FailoverCase
 from raycons.lab.bench.suite.elections.clusters import measure_elections, measure_failover
-from raycons.lab.bench.suite.growth import measuring as growth
-from raycons.lab.bench.suite.growth.cases import GrowthCase
+from raycons.lab.bench.suite.growth import GrowthCase
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.loads.clusters import LoadRunner
 from raycons.lab.bench.suite.maps import MapCase

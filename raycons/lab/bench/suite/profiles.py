@@ -4,10 +4,9 @@ import itertools
 from collections.abc import Iterable
 
 from raycons.errors import BadArgument
-from raycons.lab.bench.suite import maps, watches
+from raycons.lab.bench.suite import growth, maps, watches
 from raycons.lab.bench.suite.blocking import cases as blocking
 from raycons.lab.bench.suite.elections import cases as elections
-from raycons.lab.bench.suite.growth import cases as growth
 from raycons.lab.bench.suite.loads import cases as loads
 from raycons.lab.bench.suite.peers import cases as peers
 from raycons.lab.bench.suite.plan import Plan, PlannedCase

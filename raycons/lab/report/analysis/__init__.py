@@ -3,7 +3,6 @@
 labeling           names the cases for a reader
 violations         finds the protocols that broke a safety property
 lower_bounds       finds the latencies that are only lower bounds
-fairness           finds the comparisons that are uneven
 searches           makes searches for the highest rate comparable
 paired             decides whether two cases differ, round by round
 differences        finds what differs along each axis

@@ -12,7 +12,7 @@ from msgspec.structs import asdict, replace
 
 from raycons.charts.plot import MAX_SERIES
 from raycons.lab.bench.suite.records import OMITTED_DEFAULTS, Case, Result
-from raycons.lab.report.analysis.fairness import remarks
+from raycons.lab.report.analysis.searches import THROUGHPUT
 from raycons.lab.report.analysis.violations import marked_subject, protocol_name, violations
 from raycons.lab.report.content.peers import OWN_PREFIX
 from raycons.lab.report.elements.formatting import (
@@ -31,6 +31,11 @@ Matrix = tuple[str, tuple[str, ...]]  # round trips as JSON, and the labels of t
 BUILT_IN_ONLY = (
     "election_timeout_ms", "heartbeat_ms", "pre_vote", "raft", "quorums", "transport", "storage"
 )  # fmt: skip
+
+# Why a number was not measured on equal terms with those beside it.
+CLOSED_CONNECTION = "only the built-in protocols notice a closed connection"
+CLIENT_TIMEOUT = "a Node's clients wait out their timeout at a silent member"
+BATCHING = "only the built-in protocols batch automatically"
 
 
 def labeled(reading: LoadedSuite) -> LoadedSuite:
@@ -106,3 +111,19 @@ def _shared(cases: Sequence[Case], *, has_violations: bool) -> dict[str, Value]:
             if len(values) == 1 and (value := values.pop()) is not None:
                 shared[name] = value
     return shared
+
+
+def remarks(result: Result, results: Sequence[Result]) -> dict[str, str]:
+    """For each figure of a `Node` that the built-in protocols have an advantage in, the reason."""
+    case, fault = result.case, result.case.parameters.get("fault")
+    rivals = (it.case for it in results if it.case.parameters.get("fault") == fault)
+    if not case.is_node or all(rival.is_node for rival in rivals):
+        return {}
+    if fault in ("kill", "node"):
+        return {"p50_ms": CLOSED_CONNECTION}
+    if fault is not None:
+        has_no_leader = any(taken.client_member for taken in result.rounds)
+        return {"p50_ms": CLIENT_TIMEOUT} if has_no_leader else {}
+    if case.parameters.get("clients") == 1:
+        return {}  # there is nothing to batch
+    return dict.fromkeys((THROUGHPUT, "messages_per_commit"), BATCHING)

@@ -71,7 +71,7 @@ class LabeledCase(Case, frozen=True, kw_only=True):
     stored: Case
     shared: Mapping[str, Value]  # with all other cases of the run to which they apply
     color: int | None  # of its protocol; None if the run has only one
-    remarks: Mapping[str, str]  # by figure; see `fairness`
+    remarks: Mapping[str, str]  # by figure; see `labeling.remarks`
 
 
 class SettingName(str):

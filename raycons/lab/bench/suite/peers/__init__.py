@@ -6,18 +6,16 @@ cases              the loads
 serving            measures these loads on a peer
 installed          finds a peer's programs, or says how to install them
 processes          starts and stops a peer's processes
-threads            passes answers from a client library's thread to the event loop
 
 The systems:
 
 etcd               etcd
 grpc_client        a minimal gRPC client for etcd
 watching           a minimal client for many etcd watches
-gateway            raycons through etcd's protocol
 redis              Redis
 zookeeper          ZooKeeper
 zookeeper_client   a minimal ZooKeeper client
 syncobj            PySyncObj
 syncobj_replica    the program of a PySyncObj replica
-ray_actors         a plain Ray actor, and the host's physical limit
+ray_actors         a plain Ray actor, the host's physical limit, and raycons through etcd's protocol
 """

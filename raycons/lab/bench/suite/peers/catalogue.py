@@ -6,8 +6,7 @@ from raycons.errors import BadArgument
 from raycons.lab.bench.options import PEERS
 from raycons.lab.bench.suite.peers.contract import Peer
 from raycons.lab.bench.suite.peers.etcd import ETCD
-from raycons.lab.bench.suite.peers.gateway import GATEWAY
-from raycons.lab.bench.suite.peers.ray_actors import ACTOR, BOUND
+from raycons.lab.bench.suite.peers.ray_actors import ACTOR, BOUND, GATEWAY
 from raycons.lab.bench.suite.peers.redis import REDIS
 from raycons.lab.bench.suite.peers.syncobj import PYSYNCOBJ
 from raycons.lab.bench.suite.peers.zookeeper import ZOOKEEPER

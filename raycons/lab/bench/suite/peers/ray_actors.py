@@ -1,16 +1,20 @@
-"""Two peers without consensus: an actor with a dictionary, and the physical bound of a write."""
+"""The peers that run on Ray: a plain actor, the physical bound, and raycons's etcd gateway."""
 
 import contextlib
 from collections.abc import AsyncIterator
 from importlib.metadata import version
 from typing import Any
 
+import msgspec
 import ray
 
+from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.harness.placement import on_this_node
 from raycons.lab.bench.keys.bound import Writer, three_replicas
 from raycons.lab.bench.suite.peers.contract import Client, Peer
-from raycons.lab.bench.suite.peers.processes import ProcessGroup
+from raycons.lab.bench.suite.peers.etcd import ETCD, connect_client
+from raycons.lab.bench.suite.peers.processes import ProcessGroup, free_ports
+from raycons.version import __version__
 
 
 class DictActor:
@@ -47,6 +51,23 @@ async def _serve_bound(_: ProcessGroup, __: int) -> AsyncIterator[Client]:
             yield Client(put=writer.put)
         finally:
             writer.close()
+
+
+@contextlib.asynccontextmanager
+async def _serve_gateway(_: ProcessGroup, __: int) -> AsyncIterator[Client]:
+    """Start three members and a gateway, each in a process of its own, and connect to it."""
+    (port,) = free_ports(1)
+    async with throwaway_cluster(Shape(), "gateway", etcd=port), connect_client(port) as client:
+        yield client
+
+
+GATEWAY = msgspec.structs.replace(
+    ETCD,
+    name="gateway",
+    subject="raycons, etcd's protocol",
+    find=lambda: __version__,
+    serve=_serve_gateway,
+)
 
 
 ACTOR = Peer(

@@ -15,8 +15,8 @@ from raycons.errors import ClusterError
 from raycons.lab.bench.suite.peers.contract import Client, Peer
 from raycons.lab.bench.suite.peers.installed import library_version
 from raycons.lab.bench.suite.peers.processes import LOOPBACK, ProcessGroup, free_ports
-from raycons.lab.bench.suite.peers.threads import ThreadsafeFutures
 from raycons.runtime.system.python import PYTHON, with_path
+from raycons.util import thread_locks
 
 REPLICAS = ("one", "two")
 MODULE = "raycons.lab.bench.suite.peers.syncobj_replica"
@@ -28,6 +28,7 @@ BATCHED_SETTINGS = {"appendEntriesPeriod": 0.002, "autoTickPeriod": 0.001}
 FEW_CLIENTS = 16
 
 Settings = dict[str, Any]
+Outcome = tuple[asyncio.Future[Any], Any, BaseException | None]
 
 
 def settings(clients: int, *, tuned: bool) -> Settings:
@@ -95,6 +96,40 @@ async def _serve(
     async with replicas(processes, chosen, chosen, journal=journal) as (table, _):
         await wait_until_leads(processes, table)
         yield client_of(table)
+
+
+class ThreadsafeFutures:
+    """Passes answers from the library's thread to the event loop, which many wake only once."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._lock = thread_locks.Lock()
+        self._outcomes: list[Outcome] = []
+
+    def create_future(self) -> asyncio.Future[Any]:
+        """Create the future of an answer."""
+        return self._loop.create_future()
+
+    def set_result(
+        self, answer: asyncio.Future[Any], value: Any, error: BaseException | None = None
+    ) -> None:
+        """Set the result of `answer`, from any thread."""
+        with self._lock:
+            self._outcomes.append((answer, value, error))
+            wake = len(self._outcomes) == 1
+        if wake:
+            self._loop.call_soon_threadsafe(self._deliver)
+
+    def _deliver(self) -> None:
+        with self._lock:
+            outcomes, self._outcomes = self._outcomes, []
+        for answer, value, error in outcomes:
+            if answer.done():
+                continue
+            if error is None:
+                answer.set_result(value)
+            else:
+                answer.set_exception(error)
 
 
 def client_of(table: Any) -> Client:
