@@ -219,7 +219,7 @@ async def _new_cluster(
                     lambda: start(name, settings, timeout_s=timeout_s)
                 )
             async with cluster:
-                await _warn_of_slow_disks(cluster)
+                await warn_of_slow_disks(cluster)
                 yield cluster
         finally:  # also after an interrupted start
             with contextlib.suppress(ClusterNotFound):
@@ -227,7 +227,7 @@ async def _new_cluster(
             cancel_removal()
 
 
-async def _warn_of_slow_disks(cluster: AsyncCluster) -> None:
+async def warn_of_slow_disks(cluster: AsyncCluster) -> None:
     """Warn if a sync takes too long for elections."""
     status = await cluster.status()
     settings = cluster.cluster_spec.settings
