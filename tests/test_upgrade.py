@@ -1,4 +1,4 @@
-"""A cluster of a released version is upgraded member by member, as the manual says."""
+"""A cluster of 0.10.0 is upgraded member by member, and an older one after a stop."""
 
 import textwrap
 from pathlib import Path
@@ -86,8 +86,8 @@ while cluster.status().leader != 1:
         cluster.transfer_leader(1)
 """
 UPGRADE_THE_REST = f"""{RESTART}
-from raycons.client.background import background
-from raycons.machines.contract import VERSION
+from raycons.runtime.client.background import background
+from raycons.runtime.state_machines.contract import VERSION
 
 restart(2)
 restart(3)
@@ -134,19 +134,19 @@ class Runs:
         return printed
 
 
-OLDEST, *NEWER = releases.RELEASES
+def assert_resumed(results: list[Any]) -> None:
+    assert [number for number, _ in results] == [*range(12)]
+    assert (results[0][1], results[-1][1]) == (False, True)  # the first did not run again
 
 
-@pytest.mark.parametrize("commit", [pytest.param(OLDEST, marks=pytest.mark.long), *NEWER])
 @pytest.mark.timeout(900)
 def test_programs_of_both_releases_work_during_an_upgrade_and_find_their_data(
-    sandbox: Sandbox, commit: str
+    sandbox: Sandbox,
 ) -> None:
-    old, new = releases.check_out(commit, sandbox.root / "old"), releases.ROOT
-    has_map = any((old / "raycons" / it).exists() for it in ("batches", "features/jobs"))
-    runs = Runs(sandbox, with_map=has_map)
+    old, new = releases.check_out(releases.PROMISED, sandbox.root / "old"), releases.ROOT
+    runs = Runs(sandbox, with_map=True)
     releases.up_with(sandbox, old)
-    runs.next(old, after=BEGIN_BATCH * has_map)
+    runs.next(old, after=BEGIN_BATCH)
 
     releases.install_present_code(sandbox)
     runs.next(new, before=UPGRADE_ONE)  # which then leads two members of the old release
@@ -155,11 +155,64 @@ def test_programs_of_both_releases_work_during_an_upgrade_and_find_their_data(
     runs.next(old)
 
     kill_session(ray_head(sandbox))  # the supervisor and the actors were still of the old release
-    printed = runs.next(new, after=END_BATCH * has_map)
+    assert_resumed(*runs.next(new, after=END_BATCH))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commit", releases.RELEASES[: releases.RELEASES.index(releases.PROMISED)])
+@pytest.mark.timeout(900)
+def test_a_cluster_of_an_earlier_release_is_stopped_upgraded_and_started(
+    sandbox: Sandbox, commit: str
+) -> None:
+    old = releases.check_out(commit, sandbox.root / "old")
+    has_map = any((old / "raycons" / it).exists() for it in ("batches", "features/jobs"))
+    runs = Runs(sandbox, with_map=has_map)
+    releases.up_with(sandbox, old)
+    runs.next(old, after=BEGIN_BATCH * has_map)
+
+    sandbox.json("down")
+    printed = runs.next(releases.ROOT, after=END_BATCH * has_map)
     if has_map:
-        (results,) = printed
-        assert [number for number, _ in results] == [*range(12)]
-        assert (results[0][1], results[-1][1]) == (False, True)  # the first did not run again
+        assert_resumed(*printed)
+
+
+REFUSALS = """
+import json, os, time, raycons
+
+def refusal(attach):
+    try:
+        attach("default").close()
+    except raycons.ProtocolMismatch as error:
+        return str(error)
+"""
+RESTART_AND_CONNECT = """
+cluster = raycons.connect("default")
+cluster.kv().put("key", b"kept")
+os.kill(cluster.status().replicas[0].pid, 9)
+deadline = time.monotonic() + 60
+while not refusal(raycons.connect) and time.monotonic() < deadline:
+    time.sleep(0.5)
+print(json.dumps([refusal(raycons.connect), refusal(raycons.start)]))
+"""
+
+
+@pytest.mark.timeout(900)
+def test_a_mix_with_an_earlier_release_is_refused(sandbox: Sandbox) -> None:
+    old = releases.check_out(releases.VERSIONS["0.9.0"], sandbox.root / "old")
+    releases.up_with(sandbox, old)
+    attach = "print(json.dumps([refusal(raycons.connect), refusal(raycons.start)]))"
+    [[member, supervisor]] = run(sandbox, REFUSALS + attach, releases.ROOT)
+    advice = "runs raycons 0.9.0, but a rolling upgrade needs 0.10.0 or later: stop the cluster"
+    assert member.startswith("member ") and advice in member
+    assert supervisor.startswith("the supervisor ") and advice in supervisor
+
+    releases.install_present_code(sandbox)
+    [errors] = run(sandbox, REFUSALS + RESTART_AND_CONNECT, old)
+    assert all("this process runs raycons 0.9.0, but" in error for error in errors)
+
+    sandbox.json("down")
+    read = "print(json.dumps([raycons.start('default').kv().get('key').decode()]))"
+    assert run(sandbox, REFUSALS + read, releases.ROOT) == [["kept"]]
 
 
 @pytest.mark.long
@@ -170,9 +223,7 @@ def test_a_cluster_of_the_last_release_resumes_from_its_archive(sandbox: Sandbox
     runs = Runs(sandbox, with_map=True)
     runs.next(old, after=BEGIN_BATCH)
     sandbox.environment["RAYCONS_HOME"] = str(sandbox.root / "empty disks")
-    (results,) = runs.next(new, after=END_BATCH)
-    assert [number for number, _ in results] == [*range(12)]
-    assert (results[0][1], results[-1][1]) == (False, True)  # the first did not run again
+    assert_resumed(*runs.next(new, after=END_BATCH))
 
 
 SEPARATE_ROLES = "--protocol multipaxos --roles 2,3,2,2"
@@ -182,8 +233,6 @@ FORMS = {
     "caspaxos": ("--protocol caspaxos", [[1], [2]]),
     "separate roles": (SEPARATE_ROLES, [[3, 5], [1, 2]]),
 }
-# `upgraded` tells members apart by their version, which this code may share with the last release.
-OTHER_VERSION = [it for name, it in releases.VERSIONS.items() if name != raycons.__version__][-1]
 CONNECT = f"""
 import json, os, time, raycons
 
@@ -205,13 +254,21 @@ print([int(kv.get("count")), upgraded()])
 """
 
 
+def last_release(sandbox: Sandbox) -> Path:
+    """With a mark on its version, which this code may share; `upgraded` tells members by it."""
+    old = releases.check_out(releases.RELEASES[-1], sandbox.root / "old")
+    with (old / "raycons" / "version.py").open("a") as file:
+        file.write('__version__ += "+released"\n')
+    return old
+
+
 @pytest.mark.parametrize(
     "form",
     [pytest.param(it, marks=() if it == "actor calls" else pytest.mark.long) for it in FORMS],
 )
 @pytest.mark.timeout(900)
 def test_members_and_clients_of_both_releases_work_together(sandbox: Sandbox, form: str) -> None:
-    old, new = releases.check_out(OTHER_VERSION, sandbox.root / "old"), releases.ROOT
+    old, new = last_release(sandbox), releases.ROOT
     options, steps = FORMS[form]
     releases.up_with(sandbox, old, *options.split())
     counts = run(sandbox, CONNECT + COUNT, old)
@@ -220,6 +277,10 @@ def test_members_and_clients_of_both_releases_work_together(sandbox: Sandbox, fo
         restarts = "".join(f"restart({member})\n" for member in members)
         counts += run(sandbox, CONNECT + restarts + COUNT, release)
     assert counts == [[100, []], [200, steps[0]], [300, sorted(steps[0] + steps[1])]]
+
+    sandbox.json("down")  # until now, Ray has restarted the actors from the release's classes
+    sandbox.json("up")
+    assert run(sandbox, CONNECT + COUNT, old)[0][0] == 400
 
 
 # Four clients count without a pause, while their program holds a lock and a key with a TTL.
@@ -247,8 +308,8 @@ with Recorder(folder / "history.jsonl") as recorder, cluster.lock("load") as loc
 print(json.dumps([sum(swaps), int(kv.get("count")), kv.get("expiring").decode()]))
 """
 UPGRADE_ALL = """
-from raycons.client.background import background
-from raycons.machines.contract import VERSION
+from raycons.runtime.client.background import background
+from raycons.runtime.state_machines.contract import VERSION
 
 def wait_for_writes():
     kv = cluster.kv()
@@ -271,12 +332,16 @@ wait_for_writes()
 
 @pytest.mark.parametrize(
     "options",
-    ["--protocol raft", "--protocol multipaxos", SEPARATE_ROLES],
+    [
+        "--protocol raft",
+        pytest.param("--protocol multipaxos", marks=pytest.mark.long),
+        pytest.param(SEPARATE_ROLES, marks=pytest.mark.long),
+    ],
     ids=["raft", "multipaxos", "separate roles"],
 )
 @pytest.mark.timeout(900)
 def test_an_upgrade_under_load_loses_no_write_and_no_lock(sandbox: Sandbox, options: str) -> None:
-    old = releases.check_out(OTHER_VERSION, sandbox.root / "old")
+    old = last_release(sandbox)
     releases.up_with(sandbox, old, *options.split())
     with running_script(sandbox, CONNECT + LOAD, old) as load:
         load.wait_for(1)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -228,18 +227,16 @@ def _change(
 
 
 def _overview(cluster: Cluster) -> Overview:
-    from raycons.errors import Unsupported
     from raycons.runtime.state_machines.kv.stats.messages import MAX_ROWS
 
     retries: dict[str, tuple[int, tuple[ErrorGroup, ...]]] = {}
     lengths = cluster.queues()
     start: str | None = ""
     last = max((q.name for q in lengths), default="")  # others may keep creating queues
-    with suppress(Unsupported):  # by a member of an earlier release
-        while start is not None and start <= last:
-            page = cluster.queue_stats(start, MAX_ROWS)
-            retries |= {each.name: (each.retries, each.retry_errors) for each in page.queues}
-            start = page.next
+    while start is not None and start <= last:
+        page = cluster.queue_stats(start, MAX_ROWS)
+        retries |= {each.name: (each.retries, each.retry_errors) for each in page.queues}
+        start = page.next
     queues = [
         QueueLengthJson(
             *(q.name, q.free, q.delayed, q.taken, q.failed, q.failed, q.paused),
@@ -247,13 +244,9 @@ def _overview(cluster: Cluster) -> Overview:
         )
         for q in lengths
     ]
-    try:
-        schedules = cluster.schedules()
-    except Unsupported:  # by a member of an earlier release, so there are none
-        schedules = []
     planned = [
         ScheduleJson(*each[:-1], each.next.isoformat() if each.next else None, each.paused)
-        for each in schedules
+        for each in cluster.schedules()
     ]
     return Overview(queues, planned)
 

@@ -24,7 +24,7 @@ import msgspec
 
 from raycons.cli import child_process
 from raycons.cli.output import note
-from raycons.errors import BadArgument, LockLost, QueueEmpty, Unsupported
+from raycons.errors import BadArgument, LockLost, QueueEmpty
 
 if TYPE_CHECKING:
     from raycons.features.queues.blocking import Item, Queue
@@ -156,12 +156,11 @@ def _take(queue: Queue[bytes], timeout: float | None, signals: _Signals) -> Item
 
 def _check_codec(queue: Queue[bytes], codec: str, item: Item[bytes], error: ValueError) -> None:
     """Decline an unreadable item and raise BadArgument, unless the codec can decode another."""
-    with suppress(Unsupported):  # by a member of an earlier release
-        items = queue.items(MAX_SAMPLED + queue.length().failed)
-        for other in (each for each in items if not each.failed):
-            with suppress(ValueError):
-                as_bytes(other.value, codec)
-                return
+    items = queue.items(MAX_SAMPLED + queue.length().failed)
+    for other in (each for each in items if not each.failed):
+        with suppress(ValueError):
+            as_bytes(other.value, codec)
+            return
     item.decline()
     raise BadArgument(
         f"no item of queue {queue.name!r} is readable, so all remain in the queue. Item "

@@ -250,7 +250,7 @@ async def key(connection: Connection, query: Query) -> doc.Key:
 async def _keys(kv: AsyncKv[bytes], found: list[Entry[bytes]], *, has_ttls: bool) -> list[doc.Key]:
     ttls: list[float | None] = [None] * len(found)
     if has_ttls and found:
-        with contextlib.suppress(Unsupported):  # by CASPaxos, or an earlier release
+        with contextlib.suppress(Unsupported):  # by CASPaxos
             ttls = await kv.ttls([each.key for each in found], timeout=TIMEOUT_S)
     return [
         doc.Key(

@@ -17,13 +17,10 @@ from raycons.cli.main import run
 from raycons.cli.queue import _overview
 from raycons.cli.queue_work import as_bytes
 from raycons.features.queues import Length
-from tests import releases
 from tests.cli.console import Console
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
-from tests.waiting import eventually
 
 ROOT = Path(__file__).parents[2]
-RELEASED = releases.RELEASES[0]  # a commit whose commands have format 2
 
 
 @pytest.fixture
@@ -33,17 +30,17 @@ def sandbox(processes: None) -> Iterator[Sandbox]:
     sandbox.close()
 
 
-def program(sandbox: Sandbox, text: str, release: Path = ROOT) -> Any:
-    """Run a program of a release, which has `cluster` and `queue`; returns its `found`."""
+def program(sandbox: Sandbox, text: str) -> Any:
+    """Run a program that has `cluster` and `queue`; returns its `found`."""
     lines = [
-        f"import json, ray, raycons; assert raycons.__file__.startswith({str(release)!r})",
+        f"import json, ray, raycons; assert raycons.__file__.startswith({str(ROOT)!r})",
         "cluster = raycons.connect('default'); queue = cluster.queue('jobs'); found = None",
         textwrap.dedent(text),
         "print(json.dumps(found))",
     ]
     done = subprocess.run(
         [sys.executable, "-c", "\n".join(lines)],
-        cwd=release,
+        cwd=ROOT,
         env=sandbox.environment,
         capture_output=True,
         timeout=TIMEOUT_S,
@@ -126,69 +123,6 @@ def test_items_are_put_listed_worked_off_and_retried_from_the_shell(sandbox: San
         assert returned["error"] == "exit code 3: no 2"  # still that of its last failure
     finally:
         console.close()
-
-
-TAKE_ALL = """
-found = []
-while queue.length().free:
-    with queue.take_many(2) as items:
-        found += [item.value for item in items]
-"""
-
-
-@pytest.mark.long
-@pytest.mark.timeout(900)
-def test_items_pass_between_releases_while_a_group_is_upgraded(sandbox: Sandbox) -> None:
-    old = releases.check_out(RELEASED, sandbox.root / "old")
-    releases.up_with(sandbox, old)
-    releases.install_present_code(sandbox)
-
-    def upgrade(*members: int) -> None:
-        program(
-            sandbox,
-            f"""
-            import os, time
-            def serving():
-                return {{r.id: r.pid for r in cluster.status().replicas if r.state == "serving"}}
-            for member in {members}:
-                pid = serving()[member]
-                os.kill(pid, 9)
-                while serving().get(member, pid) == pid:
-                    time.sleep(0.2)
-            cluster.transfer_leader(member)
-            """,
-        )
-
-    upgrade(1)
-    program(sandbox, "queue.put_all(['old 1', 'old 2', 'old 3'])", old)
-    new_features = """
-        try:
-            queue.put("urgent", priority=1)
-        except raycons.errors.Unsupported:
-            queue.put("new 1"), queue.put_all(["new 2"])
-        found = [queue.take().value]  # and it returns with the end of this program
-    """
-    assert program(sandbox, TAKE_ALL) == ["old 1", "old 2", "old 3"]
-    assert program(sandbox, new_features) == ["new 1"]
-    assert program(sandbox, TAKE_ALL + "queue.put('old 4')", old) == ["new 1", "new 2"]
-
-    upgrade(2, 3)
-    ticket = program(
-        sandbox,
-        """
-        import time
-        ray.kill(ray.get_actor("default/supervisor", namespace="raycons"), no_restart=False)
-        while found is None:
-            try:
-                found = queue.put("urgent", priority=1).id
-            except raycons.errors.Unsupported:
-                time.sleep(0.2)
-        cluster.queue("ticks").every(0.5, "tick")
-        """,
-    )
-    assert program(sandbox, TAKE_ALL + "queue.put('old 5')", old) == ["urgent", "old 4"]
-    assert program(sandbox, f"queue.ticket({ticket}).result()" + TAKE_ALL) == ["old 5"]
-    eventually(lambda: sandbox.json("queue", "ticks"), within_s=TIMEOUT_S, what="a tick enters")
 
 
 def test_the_overview_ends_while_others_create_queues() -> None:

@@ -19,14 +19,9 @@ from raycons.config import MIB
 from raycons.features.api.blocking import Cluster
 from raycons.runtime.store.contract import Batch, Space
 from raycons.runtime.store.rocks import RocksStore
-from tests import releases
-from tests.cli import user_programs
-from tests.cli.sandbox import Sandbox
 from tests.runtime.cluster.cluster_factory import ClusterFactory, is_healthy
-from tests.test_upgrade import RESTART
 from tests.waiting import eventually
 
-RELEASE_0_7_0 = "b9933a3f"
 ROLES = {
     "protocol": "multipaxos",
     "roles": raycons.Roles(proposers=1, acceptors=3, replicas=2, proxies=1),
@@ -209,17 +204,3 @@ def test_under_writes_it_causes_no_election_and_no_finding(
         writer.join()
     assert reports[0]["index"] < reports[1]["index"]
     assert cluster.status().term == term
-
-
-@pytest.mark.long
-@pytest.mark.timeout(900)
-def test_members_of_0_7_0_are_not_compared(sandbox: Sandbox) -> None:
-    releases.up_with(sandbox, releases.check_out(RELEASE_0_7_0, sandbox.root / "old"))
-    sandbox.json("kv", "put", "key", "value")
-    releases.install_present_code(sandbox)
-    begin = f"import os, time, raycons\ncluster = raycons.connect('default')\n{RESTART}"
-    user_programs.run(sandbox, f"{begin}restart(1)\nrestart(2)")
-    report = sandbox.json("status", "--verify")["verify"]
-    assert column(report, "store") == ["intact", "intact", "not read"]
-    assert column(report, "comparison") == ["agrees", "agrees", "not compared"]
-    assert "older release" in column(report, "reason")[2]

@@ -21,7 +21,6 @@ from raycons.runtime.cluster.settings import WINDOW, ClusterSettings
 from raycons.runtime.cluster.status import summarize
 from raycons.runtime.member.protocol import CheckStore
 from raycons.runtime.state_machines.contract import VERSION
-from tests import releases
 from tests.waiting import wait_until
 
 from .local_cluster import CLUSTER, SECRET, UUID, LocalCluster, local_cluster, run_async
@@ -118,11 +117,10 @@ def test_a_majority_that_returns_from_images_does_not_pass_after_more_writes(
 
 
 ROLES = (Duty.PROPOSER, Duty.ACCEPTOR, Duty.REPLICA, Duty.REPLICA)
-# The protocol, the roles, and the results; replica 2 has a flipped bit, unless it runs 0.7.0.
+# The protocol, the roles, and the results; replica 2 has a flipped bit.
 FORMS = {
     "caspaxos": ("caspaxos", (), ["intact", "damaged", "intact"], []),
     "roles": ("multipaxos", ROLES, ["intact", "damaged", "intact", "intact"], [3, 4]),
-    "0.7.0": ("raft", (), ["intact", "not read", "intact"], [1, 3]),
 }
 
 
@@ -130,9 +128,6 @@ FORMS = {
 def test_who_reads_and_who_compares(tmp_path: Path, form: str) -> None:
     protocol, duties, stores, agreeing = FORMS[form]
     members = [Process(tmp_path, id + 1, protocol=protocol) for id in range(len(stores))]
-    if form == "0.7.0":
-        old = releases.check_out("b9933a3f", tmp_path / "old")
-        members[1] = Process(tmp_path, 2, launcher=("env", f"PYTHONPATH={old}:{releases.ROOT}"))
 
     async def story() -> None:
         async with contextlib.AsyncExitStack() as stack:
@@ -144,9 +139,8 @@ def test_who_reads_and_who_compares(tmp_path: Path, form: str) -> None:
             for client in (writer, *clients.values()):
                 stack.push_async_callback(client.close)
             await AsyncKv(writer).put("key", b"value")
-            if form != "0.7.0":
-                with (tmp_path / CLUSTER / "replica-2/db/wal/1").open("r+b") as segment:
-                    os.pwrite(segment.fileno(), bytes([segment.read(41)[40] ^ 1]), 40)
+            with (tmp_path / CLUSTER / "replica-2/db/wal/1").open("r+b") as segment:
+                os.pwrite(segment.fileno(), bytes([segment.read(41)[40] ^ 1]), 40)
             report = await verify_through(clients, protocol)
             assert [each.store for each in report.members] == stores, report
             assert [each.id for each in report.members if each.comparison == "agrees"] == agreeing

@@ -335,8 +335,8 @@ def start(
         ArchiveError: the archive cannot be used. The subclass ArchiveHeld means that another
             running cluster owns it.
         InsideRayWorker: called in a task or actor.
-        Unsupported: `etcd` or `archive` was used with CASPaxos, or with members that run an older
-            release.
+        Unsupported: `etcd` or `archive` was used with CASPaxos.
+        ProtocolMismatch: the cluster is running on a release before 0.10.0.
         ClusterError: Ray or a host rejected the request, or the cluster is running but a host
             cannot serve the etcd API.
     """

@@ -69,15 +69,15 @@ class AsyncCluster(
     @classmethod
     async def open(
         cls,
-        charter: ClusterSpec,
+        cluster_spec: ClusterSpec,
         settings: ClientSettings | None,
         found: Mapping[PeerId, FoundMember] | None = None,
     ) -> AsyncCluster:
-        """Connect to the cluster that `charter` describes.
+        """Connect to the cluster that `cluster_spec` describes.
 
         `found` are the members that answered just now; None: look for them.
         """
-        return cls._of(await Connection.open(charter, settings, found))
+        return cls._of(await Connection.open(cluster_spec, settings, found))
 
     @classmethod
     def _of(cls, connection: Connection) -> AsyncCluster:
@@ -94,14 +94,6 @@ class AsyncCluster(
         """What a handle in another process needs to continue this one's session."""
         client = self.reopened or self.client
         return ClusterReference.of(self.cluster_spec, self.client_settings, client.session_position)
-
-    passport = cluster_ref
-    """@private The former name."""
-
-    @property
-    def charter(self) -> ClusterSpec:
-        """@private The former name of `cluster_spec`."""
-        return self.cluster_spec
 
     def __reduce__(self) -> tuple[Any, ...]:
         return unpickler_for("UnpickledCluster"), (self.cluster_ref(),)
@@ -135,11 +127,6 @@ class AsyncCluster(
         """See `raycons.runtime.client.not_picklable.HandleOrigin`."""
         unpickler = unpickler_for("unpickle_lock" if blocking else "unpickle_async_lock")
         return unpickler, (self.cluster_ref(), name, claim, on_lost)
-
-    remade_kv = reduce_kv
-    """@private The former name."""
-    remade_ticket = reduce_ticket
-    """@private The former name."""
 
     @overload
     def kv(self) -> AsyncKv[bytes]: ...

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Collection
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from raycons.errors import ArchiveError, ClusterError, ClusterNotFound, RayconsError, Unsupported
+from raycons.errors import ArchiveError, ClusterError, ClusterNotFound, RayconsError
 from raycons.features.api.handle import AsyncCluster, open_handles
 from raycons.features.api.open_transactions import finish_transactions
 from raycons.features.api.supervisor import Supervisor
@@ -22,7 +22,7 @@ from raycons.features.autostart import kill_programs
 from raycons.features.backups.restoring import restore_file
 from raycons.features.backups.saving import Progress
 from raycons.features.etcd.hosting.actor import stop_gateways
-from raycons.features.etcd.hosting.service import GatewayRequest, old_release_error
+from raycons.features.etcd.hosting.service import GatewayRequest
 from raycons.features.state_machine.attaching import attach
 from raycons.features.state_machine.stopping import take_last_snapshot
 from raycons.runtime.client.background import background
@@ -82,6 +82,7 @@ async def start_cluster(
                 await own(ArchiveSettings(link.url), found, timeout_s)
                 await connection.client.close()  # the archive may have replaced these members
                 connection = await open_connection(name, client, timeout_s=timeout_s)
+            await connection.wait_for_all_operations(timeout_s)
             if definition is not None:
                 replace_log = partial(archives.replace_log, name, timeout_s)
                 await attach(connection, definition, timeout_s, replace_log)
@@ -114,8 +115,6 @@ async def _follow_supervisor(name: str) -> None:
                 supervisor = await call_in_thread(actor_named, supervisor_name(name))
                 if supervisor is None:
                     continue
-                if not await lifecycle.has_method(supervisor, "waits_for"):
-                    return waits_for(name, "its members")  # an earlier release says no more
             if (now := await supervisor.waits_for.remote()) != before:
                 waits_for(name, before := now)
         except RayconsError, ray.exceptions.RayError:
@@ -221,10 +220,7 @@ async def _serve_etcd(name: str, wish: GatewayRequest, supervisor: Any, timeout_
 
     waits_for(name, "its gateways for etcd's protocol" if wish else "a connection to its members")
     try:
-        if await lifecycle.has_method(supervisor, "serve_etcd"):
-            await supervisor.serve_etcd.remote(wish, timeout_s)
-        elif wish:
-            raise Unsupported(old_release_error(name, "its supervisor runs"))
+        await supervisor.serve_etcd.remote(wish, timeout_s)
     except ray.exceptions.RayTaskError as error:
         raise unwrap_ray_error(error) from None
     except ray.exceptions.RayError as error:

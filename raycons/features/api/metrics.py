@@ -136,7 +136,7 @@ class MetricsService(Service):
                 self._publish(self._series.values(found))
             except Closed:
                 return
-            except RayconsError as error:  # no quorum, CASPaxos, or members of an earlier release
+            except RayconsError as error:  # no quorum, or CASPaxos
                 log.debug("event=metrics-skipped error=%r", error)
 
     async def _batches(self, client: AsyncClient) -> dict[str, Progress]:

@@ -52,7 +52,3 @@ class ClusterReference(NamedTuple):
         """The cluster reference of a handle with these values."""
         portable = replace(cluster_spec, uuid=cluster_spec.cluster_uuid, secret=b"")
         return cls(portable, settings, mark, running_steps())
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        # A host whose release has no `steps` reads all other handles.
-        return ClusterReference, tuple(self) if self.steps else tuple(self)[:-1]

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from raycons.errors import ArchiveError, ClusterError, MembersMissing, Unavailable, Unsupported
+from raycons.errors import ArchiveError, ClusterError, MembersMissing, Unavailable
 from raycons.features.archive.credentials import secrets_for
 from raycons.features.archive.progress import ProgressDisplay
 from raycons.features.archive.running.actor import archiver_name, run_archiver
@@ -21,7 +21,7 @@ from raycons.features.archive.settings import address, check_outlives_ray, is_ar
 from raycons.features.buckets.addresses import is_in_cloud
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.hosts import inspect_hosts, on_every_node
-from raycons.runtime.cluster.lifecycle import data_roots, has_method
+from raycons.runtime.cluster.lifecycle import data_roots
 from raycons.runtime.cluster.markers import read_marker
 from raycons.runtime.cluster.member_actors import (
     CALLS,
@@ -63,11 +63,6 @@ async def start(name: str, request: StartRequest) -> None:
         check_outlives_ray(request.archive.url, directory)
     archiver = await call_in_thread(run_archiver, name)
     try:
-        if not await _called(name, lambda: has_method(request.supervisor, "found")):
-            raise Unsupported(
-                f"the supervisor of cluster {name!r} runs an earlier release, which does not "
-                "support archives: stop the cluster, and start it with this one"
-            )
         await _offer_credentials(name, request.archive.url)
         with ProgressDisplay(name) as display:
             starting = asyncio.ensure_future(_ask_archiver(name, "start", request))
@@ -100,8 +95,7 @@ async def _offer_credentials(name: str, url: str) -> None:
     credentials = secrets_for(url, of_job or {})
     if not credentials and ray_connection_id():
         credentials = secrets_for(url, os.environ)  # those of a Ray Client stay on its host
-    # The archiver of an earlier release lacks the method.
-    if credentials and hasattr(await call_in_thread(run_archiver, name), "offer"):
+    if credentials:
         await _ask_archiver(name, "offer", credentials)
 
 

@@ -50,10 +50,9 @@ async def restore_file(
     base = LogBase(header.index + SKIPPED_INDEXES, header.term, header.time_us)
     is_older = settings.state_machine and header.version < STAMPED_FORMAT
     name = name or header.cluster
-    renamed = () if name == header.cluster else (name,)  # workers of earlier releases take no name
 
     async def load() -> Connection:
-        source = await asyncio.to_thread(_start_local_source, file, *renamed)
+        source = await asyncio.to_thread(_start_local_source, file, name)
         beginning = asyncio.ensure_future(
             lifecycle.restore(
                 name,
@@ -90,7 +89,7 @@ async def _with_progress(
     return beginning.result()
 
 
-def _start_local_source(file: Path, *name: str) -> Any:
+def _start_local_source(file: Path, name: str) -> Any:
     """An actor on this node that reads the file, until this process ends or drops it."""
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
@@ -98,5 +97,5 @@ def _start_local_source(file: Path, *name: str) -> Any:
     here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
     actor = ray.remote(num_cpus=0)(BackupSource)
     return actor.options(scheduling_strategy=here, runtime_env=worker_runtime_env() or {}).remote(
-        os.path.abspath(file), *name
+        os.path.abspath(file), name
     )

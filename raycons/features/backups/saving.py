@@ -48,8 +48,8 @@ async def save(
 ) -> Backup:
     """Write the cluster's present state into `file`, which is replaced only when this is complete.
 
-    Raises Unsupported for clusters without a log, and while some members run an earlier release;
-    Unavailable if no member could be copied whole, or too many stores are lost.
+    Raises Unsupported for clusters without a log; Unavailable if no member could be copied whole,
+    or too many stores are lost.
     """
     if cluster_spec.settings.protocol not in WITH_A_LOG:
         raise Unsupported(
@@ -177,8 +177,6 @@ async def _fetch_chunk(
     client: AsyncClient, member: int, copy: int, number: int, *, local: bool = False
 ) -> BackupChunk:
     said = await client.inspect(member, copy=(copy, number), local=local, timeout_s=CHUNK_S)
-    if "records" not in said:
-        raise Unsupported(f"member {member} runs an earlier release, which cannot be copied")
     piece = msgspec.convert(said, BackupChunk)
     if not piece.records:
         raise Unavailable(f"member {member} restarted or was unreachable while being copied")

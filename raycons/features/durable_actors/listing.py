@@ -104,7 +104,7 @@ def _request_exit(cluster: str, name: str) -> bool:
         return False
     try:
         ray.get(host.leave.options(max_task_retries=0).remote(), timeout=REPLY_TIMEOUT_S)
-    except AttributeError, ray.exceptions.RayError:  # an older release, or nothing runs in it
+    except ray.exceptions.RayError:  # nothing runs in it
         return False
     return True
 

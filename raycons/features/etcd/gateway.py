@@ -97,7 +97,7 @@ class Gateway:
         """Begin to listen.
 
         Raises:
-            Unsupported: the cluster has no log, or some members run an earlier release.
+            Unsupported: the cluster has no log, or the log's format is still too old.
             BadArgument: the port is taken, or the files for TLS are not valid.
             NotApplied, OutcomeUnknown: the cluster does not answer.
         """

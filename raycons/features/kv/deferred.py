@@ -5,13 +5,12 @@ when the members have removed them all.
 """
 
 import asyncio
-from contextlib import suppress
 from math import inf
 from typing import Any
 
 import msgspec
 
-from raycons.errors import NotApplied, OutcomeUnknown, Unreachable, Unsupported
+from raycons.errors import NotApplied, OutcomeUnknown, Unreachable
 from raycons.runtime.client.claims.leases import RETRY_S, is_transient
 from raycons.runtime.client.shell import QUESTION_S, AsyncClient
 from raycons.runtime.member.clock import boottime
@@ -53,9 +52,7 @@ async def commit_uncounted(client: AsyncClient, txn: Txn) -> bool:
 
     Returns whether its conditions held.
     """
-    with suppress(Unsupported):  # in that case nothing was done
-        return bool((await client.submit(DeferredWrite(txn))).succeeded)
-    return bool((await client.submit(txn)).succeeded)
+    return bool((await client.submit(DeferredWrite(txn))).succeeded)
 
 
 async def with_deleted_counts(client: AsyncClient, done: Any, deadline: float) -> Any:

@@ -15,7 +15,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Self, overload
 
-from raycons.errors import RayconsError, Unsupported
+from raycons.errors import RayconsError
 from raycons.features.kv.fencing import HeldClaim
 from raycons.features.queues import (
     AsyncItem,
@@ -352,9 +352,7 @@ class Queue[V]:
         timeout: float | None = None,
     ) -> Ticket:
         put = self._builder.put(value, key, self._builder.enqueue_options(priority, after, expires))
-        with contextlib.suppress(Unsupported):  # in that case nothing was done
-            return self.ticket(first_id(self._client.submit(put, timeout)))
-        return self.ticket(self._wait(lambda queue: queue._enqueue(put, timeout)))
+        return self.ticket(first_id(self._client.submit(put, timeout)))
 
     put_all = forward(AsyncQueue[V].put_all)
 

@@ -1,7 +1,4 @@
-"""The claims on items, and the operations that make and end them; without clock, tasks or I/O.
-
-Each operation is one that earlier releases know, if such a one can express it.
-"""
+"""The claims on items, and the operations that make and end them; without clock, tasks or I/O."""
 
 from collections.abc import Container, Hashable, Sequence
 from typing import Any, NamedTuple, Self
@@ -128,7 +125,7 @@ class ItemClaim(ClaimHandle):
 
 
 class AdditionalClaim(ItemClaim):
-    """A claim on another item beside `first`, for groups that grant only one in an operation."""
+    """A claim on another item beside `first`, as old logs have it; the simulator makes these."""
 
     __slots__ = ("_first",)
 
@@ -160,16 +157,6 @@ class ItemRelease(ClaimRelease, frozen=True):
             return (RejectItems if is_final else FinishItems)(*fields)
         kind = CancelTake if ending is Disposition.DECLINED else Release
         return kind(lease, numbers[0], settled, bool(late), ending is Disposition.DONE)
-
-    def fallback(self) -> Sequence[ItemRelease]:
-        """See ClaimRelease."""
-        if self.end.is_final or self.end.after_us:
-            return [ItemRelease(self.numbers, ItemDisposition(Disposition.FAILED, self.end.error))]
-        if self._needs_finish:
-            return [
-                ItemRelease((number,), ItemDisposition(self.end.ending)) for number in self.numbers
-            ]
-        return [ItemRelease(self.numbers, FAILED)] if self.end == DECLINED else []
 
     def missing(self, result: Any) -> Container[int]:
         """See ClaimRelease."""

@@ -1,6 +1,6 @@
 """Turns schedules as people type them into plain cron expressions.
 
-Rules are stored in the plain form, which `cronsim` and the supervisors of earlier releases read.
+Rules are stored in the plain form, which `cronsim` reads.
 """
 
 import re

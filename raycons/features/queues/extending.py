@@ -52,12 +52,8 @@ class ClaimExtender:
             await asyncio.sleep(deadline.left_s() / 4)
         while (left_s := deadline.left_s()) > 0:
             left_us = round(min((left_s + deadline.limit_s) * 1e6, MAX_US))
-            try:
+            with suppress(errors.RayconsError):  # the next request may be in time
                 await self._client.submit(ExtendClaims(self._claims(), left_us), None)
-            except errors.Unsupported:  # by a member of an earlier release, where the wait counts
-                return
-            except errors.RayconsError:
-                pass  # the next request may be in time
             await asyncio.sleep(deadline.limit_s / 2)
 
     def _claims(self) -> tuple[ClaimId, ...]:

@@ -2,7 +2,6 @@
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
 
-import asyncio
 from collections.abc import Callable, Iterable
 from datetime import timedelta
 from functools import partial
@@ -29,14 +28,9 @@ from raycons.runtime.client.paging import page_limit
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.serialization.codecs import ValueCodec
 from raycons.runtime.state_machines.kv.coordination import (
-    Push,
-    Pushed,
     Revoked,
 )
-from raycons.runtime.state_machines.kv.format3 import PushDeduplicated
 from raycons.runtime.state_machines.kv.queues.messages import (
-    Enqueue,
-    Enqueued,
     ListSchedules,
     ReplaceSchedule,
     ResumeSchedule,
@@ -45,7 +39,6 @@ from raycons.runtime.state_machines.kv.queues.messages import (
     SchedulesListed,
     ScheduleState,
     SetPaused,
-    SetSchedule,
     Unschedule,
 )
 from raycons.util.error_groups import ErrorGroup, grouped
@@ -111,7 +104,7 @@ class AsyncQueue[V]:
             timeout: how many seconds to wait for the cluster.
         """
         put = self._builder.put(value, key, self._builder.enqueue_options(priority, after, expires))
-        return self.ticket(await self._enqueue(put, timeout))
+        return self.ticket(first_id(await self._client.submit(put, timeout)))
 
     async def put_all(
         self,
@@ -132,26 +125,7 @@ class AsyncQueue[V]:
         terms = self._builder.enqueue_options(priority, after, expires, kept=key is not None)
         puts = self._builder.puts(values, key, terms)
         while (put := await in_calling_thread(next, puts, None)) is not None:
-            await self._enqueue(put, timeout)
-
-    async def _enqueue(self, asked: Enqueue, timeout: float | None) -> int:
-        """Put items; returns the id of the first."""
-        name, keys, terms = asked.name, asked.keys, asked.terms
-        try:
-            enqueued: Enqueued = await self._client.submit(asked, timeout)
-        except errors.Unsupported:  # by a member of an earlier release
-            if terms.priority or terms.after_us or terms.expires_us:
-                raise
-        else:
-            return first_id(enqueued)
-        pushes = (
-            PushDeduplicated(name, value, keys[at]) if keys else Push(name, value)
-            for at, value in enumerate(asked.values)
-        )
-        pushed: list[Pushed] = await asyncio.gather(
-            *(self._client.submit(push, timeout) for push in pushes)
-        )
-        return pushed[0].item_id
+            await self._client.submit(put, timeout)
 
     def ticket(self, id: int) -> AsyncTicket:
         """Return the ticket for the item with this `id`, regardless of which program put it."""
@@ -394,10 +368,7 @@ class AsyncQueue[V]:
 
         async def store(new_rule: bytes, new_data: bytes) -> ScheduleState:
             fields = builder.label, named, new_rule, wall_us(), new_data, terms
-            try:
-                state: ScheduleState = await self._client.submit(ReplaceSchedule(*fields), timeout)
-            except errors.Unsupported:  # by a member of an earlier release
-                state = await self._client.submit(SetSchedule(*fields), timeout)
+            state: ScheduleState = await self._client.submit(ReplaceSchedule(*fields), timeout)
             return state
 
         if not is_named:
@@ -410,7 +381,7 @@ class AsyncQueue[V]:
             old = ticked.rule, data if ticked.value is None else ticked.value
             try:
                 await check(*old)
-            except errors.BadArgument:  # another program has set it since, or the leader is older
+            except errors.BadArgument:  # another program has set it since
                 await store(*old)
                 raise
         return rule.schedule(self.name, name, ticked.last_us)

@@ -20,7 +20,6 @@ from raycons.features.queues.claims import (
     DECLINED,
     DONE,
     FAILED,
-    AdditionalClaim,
     ItemClaim,
     ItemDisposition,
 )
@@ -352,13 +351,7 @@ async def take[V](
     """Take 1 to `most` items; see `AsyncQueue.take_many`. A thread may have sent `first`."""
     timeout, most = checked_timeout(timeout), checked_count("most", most)
     claim_session, builder = source.client.coordinator.claim_session, source.builder
-    try:
-        claims = await _claim(claim_session, builder, most, blocking, timeout, first)
-    except errors.Unsupported:  # by a member of an earlier release
-        if most == 1 or builder.delays_us:
-            raise
-        claims = await _claim(claim_session, builder, 1, blocking, timeout)
-        await _claim_one_by_one(claim_session, builder, claims, most)
+    claims = await _claim(claim_session, builder, most, blocking, timeout, first)
     held = filter(claim_session.is_held, claims)
     items = [AsyncItem(source, claim_session, claim, on_lost) for claim in held]
     if not items:
@@ -380,29 +373,6 @@ async def _claim[V](
         raise errors.QueueEmpty(f"queue {builder.name!r} has no free item")
     claims, first.beside = [first, *first.beside], ()
     return claims
-
-
-async def _claim_one_by_one[V](
-    claim_session: ClaimSession,
-    builder: QueueOperationBuilder[V],
-    claims: list[ItemClaim],
-    most: int,
-) -> None:
-    """Add claims to the first, each by an operation of its own; all leave in one frame."""
-
-    async def claim() -> None:
-        try:
-            other = AdditionalClaim(builder.label, claims[0])
-            if await acquiring.acquire(claim_session, other, builder.name, None):
-                claims.append(other)
-        except errors.Unsupported:
-            claims.extend(await _claim(claim_session, builder, 1, False, None))
-
-    try:  # the first item is enough, so errors do not count
-        await asyncio.gather(*(claim() for _ in range(most - 1)), return_exceptions=True)
-    except asyncio.CancelledError:
-        claim_session.release_all([(each, ignore) for each in claims])
-        raise
 
 
 def decode_values[V](items: Sequence[AsyncItem[V]], codec: ValueCodec[V]) -> Unreadables[V]:

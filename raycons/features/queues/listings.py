@@ -11,7 +11,6 @@ from contextlib import aclosing
 from typing import Any, NamedTuple
 
 from raycons import errors
-from raycons.compatibility.constructors import former_class
 from raycons.features.queues.builder import HasItemId, item_id_of
 from raycons.runtime.client.calling_thread import in_calling_thread
 from raycons.runtime.client.names import decode_name
@@ -19,9 +18,7 @@ from raycons.runtime.client.paging import checked_group
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.serialization.codecs import ValueCodec
 from raycons.runtime.state_machines.kv.coordination import (
-    DeadLetters,
     GetQueueLengths,
-    ListDeadLetters,
     QueueLengths,
     RetriedOrDiscarded,
     RetryOrDiscardAll,
@@ -30,7 +27,6 @@ from raycons.runtime.state_machines.kv.queues.messages import (
     MAX_ITEMS,
     ItemRow,
     ItemsListed,
-    ItemState,
     ListItems,
     RetryOrDiscard,
 )
@@ -87,9 +83,6 @@ class FailedItem[V](_FailedItem[V]):
     def __repr__(self) -> str:
         return f"{super().__repr__()[:-1]}, error={self.error!r})"
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        return former_class("raycons.client.queues:SetAside"), (*self,), vars(self)
-
 
 SetAside = FailedItem  # the former name
 
@@ -136,7 +129,7 @@ async def list_items(
     last_id = 0
     while not 0 < last_id <= after:
         asked = ListItems(label, after, only_dead_letters, last_id, with_values)
-        part = await _read_page(client, asked, timeout)
+        part: ItemsListed = await client.ask(asked, timeout)
         if not part.items:
             return
         for item in part.items:
@@ -189,12 +182,7 @@ async def retry_or_discard(
         listed = RetryOrDiscard(label, ids[first : first + step], retry)
         # A discard by ID would also delete an item that another program has retried since.
         some = oldest if is_all and not retry else listed
-        try:
-            settled: RetriedOrDiscarded = await client.submit(some, timeout)
-        except errors.Unsupported:  # by a member of an earlier release
-            if not is_all:
-                raise
-            settled = await client.submit(oldest, timeout)
+        settled: RetriedOrDiscarded = await client.submit(some, timeout)
         total += settled.items
     return total
 
@@ -211,22 +199,6 @@ async def first_of(items: AsyncGenerator[ItemRow], limit: int) -> list[ItemRow]:
             if len(found) == most:
                 break
     return found
-
-
-async def _read_page(client: AsyncClient, asked: ListItems, timeout: float | None) -> ItemsListed:
-    try:
-        contents: ItemsListed = await client.ask(asked, timeout)
-    except errors.Unsupported:  # by a member of an earlier release
-        if not asked.only_dead_letters:
-            raise
-    else:
-        return contents
-    aside: DeadLetters = await client.ask(ListDeadLetters(asked.name, asked.after), timeout)
-    rows = (
-        ItemRow(each.item_id, ItemState.DEAD_LETTER, each.deliveries, each.value, b"", 0, "")
-        for each in aside.items
-    )
-    return ItemsListed(tuple(rows))
 
 
 def decode_failed_item[V](item: ItemRow, codec: ValueCodec[V]) -> FailedItem[V]:

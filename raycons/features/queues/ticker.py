@@ -72,7 +72,7 @@ class ScheduleTicker:
         while not self._client.closed:
             try:
                 await self._wait_for_change(await self._client.ask(ListSchedules()))
-            except errors.RayconsError as error:  # also while some members run an earlier release
+            except errors.RayconsError as error:
                 _log.debug("event=ticks-postponed error=%s", error)
                 await asyncio.sleep(RETRY_S)
 

@@ -41,7 +41,6 @@ from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.calling_thread import create_subtask, in_calling_thread
 from raycons.runtime.client.claims.acquiring import REPLY_TIMEOUT_S
 from raycons.runtime.client.shell import AsyncClient
-from raycons.runtime.state_machines.kv.claim_records import Sharing
 from raycons.runtime.state_machines.kv.queues.attempts import (
     INTERRUPTED,
     OVERDUE,
@@ -189,14 +188,7 @@ class QueueWorker[V]:
         if self.is_serial and not is_alone:
             await asyncio.Event().wait()  # until `_rest` interrupts
         timeout = self._timeout if is_alone else None
-        source = ItemSource(client, self._undecoded)
-        try:
-            return await take(source, self.most, True, timeout, None)
-        except errors.Unsupported:  # by a member of an earlier release, for which each death counts
-            if not self._undecoded.sharing:
-                raise
-            self._undecoded.sharing = Sharing.NOTHING
-            return await take(source, self.most, True, timeout, None)
+        return await take(ItemSource(client, self._undecoded), self.most, True, timeout, None)
 
 
 class WorkerSlot[V]:
@@ -427,7 +419,7 @@ class WorkerSlot[V]:
         items = listings.list_items(
             client, worker.builder.label, only_dead_letters=False, timeout=None
         )
-        with suppress(errors.NotApplied, errors.Unsupported):
+        with suppress(errors.NotApplied):
             async with aclosing(items):
                 async for item in items:
                     if (

@@ -238,7 +238,7 @@ class AsyncReservation(_Reservation):
         for one window from now, even if they exceed the limit, and later calls wait for them.
 
         Raises NotApplied or OutcomeUnknown if the cluster does not respond within `timeout` seconds
-        (None uses the handle's default), and Unsupported while a member runs an older release.
+        (None uses the handle's default), and Unsupported with CASPaxos.
         """
         self._cluster.check_open()
         await self._correct(self._cluster._pools(), n, timeout)

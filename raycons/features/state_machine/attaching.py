@@ -29,8 +29,6 @@ from raycons.runtime.cluster.joining import Connection
 from raycons.runtime.cluster.member_actors import find_member_actors
 from raycons.runtime.cluster.objects import check_code_can_run
 from raycons.runtime.member.protocol import ReadLevel
-from raycons.runtime.objects.code.bundles import needs_format_9
-from raycons.runtime.objects.conditions import WHEN_MARK
 from raycons.runtime.state_machines.contract import STAMPED_FORMAT
 from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
 from raycons.runtime.state_machines.kv.objects import (
@@ -68,10 +66,9 @@ async def attach(
     Raises what `__upgrade__` raises, and BadArgument if they run other code as this version.
     """
     cluster = connection.cluster_spec
-    if not cluster.settings.state_machine:  # a supervisor of an earlier release ignores the setting
+    if not cluster.settings.state_machine:
         raise Unsupported(
-            f"cluster {cluster.name!r} was created without a state machine, or by an earlier "
-            "release of raycons: upgrade all hosts, and use another name"
+            f"cluster {cluster.name!r} was created without a state machine: use another name"
         )
     await _Attachment(connection, definition, timeout_s).run(replace_archived_log)
 
@@ -178,8 +175,7 @@ class _Attachment:
     async def _operation(self, running: ClassInfo | None) -> Install:
         """The operation for these members. Raises if they could not run it."""
         definition = self._definition
-        if not await self._reaches_format_9():
-            return await in_calling_thread(self._for_released_members, running)
+        await self._await_format_9()
         made, build = definition.first, definition.for_members
         if running is not None:
             names = (await self._examine(Examine(with_names=True))).names
@@ -195,36 +191,19 @@ class _Attachment:
             )
         return made.operation
 
-    def _for_released_members(self, running: ClassInfo | None) -> Install:
-        install = self._definition.for_released_members()
-        older = f"some members of cluster {self._name!r} run raycons 0.9.0"
-        if needs_format_9(install.code + install.initial) or WHEN_MARK.encode() in install.code:
-            raise Unsupported(f"{older}, which cannot load {install.info.name}: upgrade them")
-        if running is not None:
-            _warn(
-                f"{older}, so stored enum members keep their values instead of their names, and "
-                "stored functions their old code: upgrade raycons on every host first"
-            )
-        return install
-
-    async def _reaches_format_9(self) -> bool:
-        """Wait until the log has that format; False if a member lacks it."""
+    async def _await_format_9(self) -> None:
+        """A store of 0.9.0 opens at format 8, and the leader raises it once all members answer."""
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         while (self._client.routing.version or 0) < BY_NAME_FORMAT:
             statuses = (await self._statuses()).values()
             if any(each.get("group_version", 0) >= BY_NAME_FORMAT for each in statuses):
                 break
-            if any(
-                each.get("newest_version", BY_NAME_FORMAT) < BY_NAME_FORMAT for each in statuses
-            ):
-                return False
             if asyncio.get_running_loop().time() > deadline:
                 raise Unavailable.timed_out(
                     f"a member of cluster {self._name!r} has not answered since raycons was "
                     "upgraded; nothing was changed: bring it back or remove it, and try again"
                 )
             await asyncio.sleep(POLL_S)
-        return True
 
     async def _examine(self, query: Examine) -> Examination:
         try:

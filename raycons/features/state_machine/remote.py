@@ -129,11 +129,8 @@ class RemoteClass:
         if self.info is not None and not self._members.by_name and self.request(call) is None:
             yield from self._update_format(timeout_s)
         while (request := self.request(call, unchecked := set[str]())) is None:
-            if self._members.by_name:
-                outcome = yield from ask(Examine(tuple(unchecked)), timeout_s)
-                missing = {*msgspec.msgpack.decode(outcome.value, type=Examination).missing}
-            else:  # members of 0.9.0 cannot be asked, and expect copies of these
-                missing = {*filter(is_outside_site_packages, unchecked)}
+            outcome = yield from ask(Examine(tuple(unchecked)), timeout_s)
+            missing = {*msgspec.msgpack.decode(outcome.value, type=Examination).missing}
             self._importable |= unchecked - missing
             copyable = {*map(package_of, filter(is_outside_site_packages, missing))}
             if copied := self._members.copied:  # see `Definition.for_members`
@@ -160,7 +157,7 @@ class RemoteClass:
             )
 
     def _update_format(self, timeout_s: float) -> Steps:
-        """Upgraded members describe themselves as 0.9.0 until they have applied a new entry."""
+        """An object of 0.9.0 keeps its old description until the members apply a new entry."""
         with contextlib.suppress(OutcomeUnknown):
             yield Call("", b"")  # no class has this method
         yield from self.describe(timeout_s)

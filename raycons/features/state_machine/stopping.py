@@ -21,7 +21,7 @@ async def take_last_snapshot(members: MemberActors, timeout_s: float) -> None:
     """Wait until each member that can has stored a snapshot with all calls so far."""
     statuses = (await members.statuses()).values()
     if any(each.get("newest_version", BY_NAME_FORMAT) < BY_NAME_FORMAT for each in statuses):
-        return
+        return  # a cluster of 0.9.0 must stop, too
     copies = {each["id"]: each["state_machine"] for each in statuses if _has_copy(each)}
     last_call = max((each["last_call"] for each in copies.values()), default=0)
     has_timers = any(each["timers"] for each in copies.values())

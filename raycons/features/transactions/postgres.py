@@ -48,9 +48,7 @@ class Postgres(Participant):
         self._using = asyncio.Lock()  # the connection, which has one role at a time
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # A resolver of an earlier release takes one argument, and ignores the attributes.
-        password = {"_password": self._password} if self._password else {}
-        return Postgres, (self._conninfo,), {"identity": self.identity, **password}
+        return Postgres, (self._conninfo, self.identity, self._password)
 
     @cached_property
     def _reach(self) -> RecoveryConnection:

@@ -302,7 +302,7 @@ def run_resolver(cluster: str) -> None:
 async def check_resolver_access(cluster: str, pickled: bytes) -> str | None:
     """Why the resolver does not reach the database of a participant; "" if it does.
 
-    None if it cannot be asked: it is of an earlier release, or this process has no Ray.
+    None if it cannot be asked, because this process has no Ray.
     """
     if not await _join_living_ray(cluster):
         return None
@@ -312,8 +312,6 @@ async def check_resolver_access(cluster: str, pickled: bytes) -> str | None:
         resolver: Any = await asyncio.to_thread(
             ray.get_actor, ray_name(cluster, PROGRAM, 0), namespace=NAMESPACE
         )
-        if not hasattr(resolver, "reach"):
-            return None
         async with asyncio.timeout(START_S):
             reach = resolver.reach.options(max_task_retries=RETRIES)
             return str(await _await_result(reach.remote(pickled)))

@@ -138,7 +138,7 @@ class DirectConnection:
             self._calls, self._window_ends = 0, now + WINDOW_S
         self._calls += 1
         routing = self._core.routing
-        # Only the core handles groups without a leader, and members of earlier releases.
+        # Only the core handles groups without a leader, and logs of an old format.
         is_plain = routing.term and (routing.version or 0) >= ALL_OPERATIONS
         if self._calls >= MIN_CALLS and is_plain and routing.reachable_leader != NO_MEMBER:
             self.member = routing.reachable_leader

@@ -18,7 +18,6 @@ from typing import Any
 
 import msgspec
 
-from raycons.compatibility.constructors import with_new_fields
 from raycons.errors import ClusterError, StoreError, StoreFormatMismatch, StoreLocked
 from raycons.runtime.cluster.markers import (
     ClusterMarker,
@@ -87,9 +86,6 @@ class HostReport(msgspec.Struct, frozen=True, kw_only=True):
     place: str = ""  # identifies its data root: clones of a host share the host id, but not this
     occupied: bool = False  # whether any cluster has a store there
     excluded: str = ""  # why it may get no replica, such as "is a spot host", or its `problem`
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return with_new_fields(self, "excluded")
 
 
 def look_here(cluster: str, path: str | None, node: str) -> HostReport:

@@ -256,9 +256,6 @@ class IntegrityCheck:
         """Record the member's progress, or exclude it."""
         if (said := await self._inspect_or_exclude(id, verify=request)) is None:
             return
-        if "check" not in said:  # it has answered with its status
-            self._exclude(id, "it runs an older release, which has no such check")
-            return
         member = self._members[id]
         progress = self._active[id] = msgspec.convert(said, CheckProgress)
         member.folder = member.folder or progress.folder

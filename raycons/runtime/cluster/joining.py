@@ -16,12 +16,15 @@ from raycons.runtime.cluster.deadline import with_deadline
 from raycons.runtime.cluster.member_actors import (
     PAUSE_S,
     ClusterSpec,
+    MemberActors,
     cluster_spec_of,
     find_cluster,
 )
 from raycons.runtime.cluster.naming import check_name, running_clusters
 from raycons.runtime.member.ray_support.lookup import call_in_thread
 from raycons.runtime.member.ray_support.rediscovery import REST_S, FoundMember
+from raycons.runtime.member.ray_support.releases import check_release
+from raycons.runtime.state_machines.kv.formats import ALL_OPERATIONS
 from raycons.runtime.transport.contract import PeerId
 
 
@@ -34,6 +37,7 @@ class Connection:
         self.cluster_spec = cluster_spec
         self.client = client
         self.found = found  # the members that answered
+        self._first_format = ALL_OPERATIONS  # the oldest of their logs at that time
 
     @classmethod
     async def open(
@@ -44,7 +48,10 @@ class Connection:
         *,
         timeout_s: float = 0.0,
     ) -> Self:
-        """`found` are the members that answered just now; None: look for them for `timeout_s`."""
+        """`found` are the members that answered just now; None: look for them for `timeout_s`.
+
+        Raises ProtocolMismatch if a member's release is too old.
+        """
         clock = asyncio.get_running_loop().time
         deadline = clock() + timeout_s
         while found is None:
@@ -54,7 +61,32 @@ class Connection:
                 if type(error) is not Unavailable or clock() >= deadline:
                     raise
                 await asyncio.sleep(PAUSE_S)
-        return cls(cluster_spec, await open_client(cluster_spec, settings, found), found)
+        actors = MemberActors(cluster_spec)
+        actors.add(found)
+        statuses = await actors.statuses(REST_S)
+        for id, said in statuses.items():
+            if "version" in said:  # it has answered
+                check_release(cluster_spec.name, f"member {id}", said["version"])
+        connection = cls(cluster_spec, await open_client(cluster_spec, settings, found), found)
+        formats = (said.get("group_version", ALL_OPERATIONS) for said in statuses.values())
+        connection._first_format = min(formats, default=ALL_OPERATIONS)
+        return connection
+
+    async def wait_for_all_operations(self, timeout_s: float) -> None:
+        """Wait until the log has a format with every operation. Raises MembersMissing.
+
+        A store of 0.1.0 or 0.2.0 opens at its old format, and the leader raises that once every
+        member has answered.
+        """
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + timeout_s
+        while (self.client.routing.version or self._first_format) < ALL_OPERATIONS:
+            if clock() >= deadline:
+                raise MembersMissing.timed_out(
+                    f"cluster {self.cluster_spec.name!r} is running, but needs all its members to "
+                    "upgrade its log: bring back or remove the missing ones, and start it again"
+                )
+            await asyncio.sleep(PAUSE_S)
 
     async def __aenter__(self) -> Self:
         return self

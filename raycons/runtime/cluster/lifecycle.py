@@ -66,6 +66,7 @@ from raycons.runtime.member.ray_support.lookup import (
 from raycons.runtime.member.ray_support.naming import NAMESPACE, supervisor_name
 from raycons.runtime.member.ray_support.portable import portable
 from raycons.runtime.member.ray_support.rediscovery import REPLY_TIMEOUT_S
+from raycons.runtime.member.ray_support.releases import check_release
 from raycons.runtime.store.host import expanded
 
 log = logging.getLogger(__name__)
@@ -173,7 +174,7 @@ async def _start_and_open(
     async with with_deadline(timeout_s, silent, ClusterError, MARGIN_S):
         if machines > 1:
             await wait_for_machines(name, settings, machines, timeout_s)
-        supervisor = await call_in_thread(_supervisor, check_name(name), supervisor_class)
+        supervisor = await _supported_supervisor(name, supervisor_class)
         if prepare is None:  # an archive brings the data to any home
             await check_own_home(name, settings, supervisor)
         cluster_spec = await _start(supervisor, settings, deadline - loop.time(), asked)
@@ -225,7 +226,22 @@ async def supervisor_with_hosts(
     async with with_deadline(timeout_s, silent, ClusterError, MARGIN_S):
         if machines > 1:
             await wait_for_machines(name, settings, machines, timeout_s)
-        return await call_in_thread(_supervisor, check_name(name), kind)
+        return await _supported_supervisor(name, kind)
+
+
+async def _supported_supervisor(name: str, kind: type) -> Any:
+    """Start the supervisor unless it runs. Raises ProtocolMismatch if its release is too old."""
+    import ray
+
+    def version(_: object) -> str:  # defined in a function, so that Ray pickles it as a whole
+        import raycons
+
+        return raycons.__version__
+
+    supervisor = await call_in_thread(_supervisor, check_name(name), kind)
+    with contextlib.suppress(ray.exceptions.RayError):  # the next call reports it
+        check_release(name, "the supervisor", await supervisor.__ray_call__.remote(version))
+    return supervisor
 
 
 def _supervisor(name: str, kind: type) -> Any:
@@ -254,17 +270,11 @@ async def _start(
 
     clock = asyncio.get_running_loop().time
     deadline = clock() + timeout_s
-    more: tuple[Collection[str], ...] = (asked,)
     for left in reversed(range(CALLS)):
         try:
             cluster_spec: ClusterSpec = await supervisor.start.remote(
-                settings, deadline - clock(), *more
+                settings, deadline - clock(), asked
             )
-        except TypeError:
-            if not more:
-                raise
-            more = ()  # an older release, which treats all settings as chosen
-            continue
         except ray.exceptions.RayTaskError as error:
             raise unwrap_ray_error(error) from None
         except ray.exceptions.RayError as error:
@@ -276,18 +286,6 @@ async def _start(
             raise ClusterError(f"{what}: {error}") from error
         break
     return cluster_spec
-
-
-async def has_method(supervisor: Any, method: str) -> bool:
-    """Whether the supervisor's release has a method: calling one that it lacks ends its process.
-
-    The handle does not tell, because it has the methods of this process's release, too.
-    """
-
-    def has(actor: Any) -> bool:  # defined in a function, so that Ray pickles it as a whole
-        return hasattr(type(actor).__mro__[-2], method)  # the class below Ray's subclasses
-
-    return bool(await supervisor.__ray_call__.remote(has))
 
 
 async def _emit_warnings(supervisor: Any, client: AsyncClient) -> None:
@@ -308,8 +306,6 @@ async def _warn_of_other_root(name: str, supervisor: Any) -> None:
 
     ours = os.environ["RAYCONS_HOME"]
     with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
-        if not await asyncio.wait_for(has_method(supervisor, "default_root"), NOTES_S):
-            return
         theirs = await asyncio.wait_for(_await(supervisor.default_root.remote()), NOTES_S)
         if theirs != str(expanded(ours).absolute()):
             warnings.warn(

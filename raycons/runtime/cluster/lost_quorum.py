@@ -157,7 +157,7 @@ def _advice(name: str, configuration: Configuration, statuses: Statuses, lost: S
         return "No member with its keys is left: resume it from its archive, or restore a backup"
     best = max(survivors, key=_recency)
     where = f" on {best['hostname']}" if "hostname" in best else ""
-    folder = shlex.quote(best.get("folder", "FOLDER"))  # earlier releases do not report it
+    folder = shlex.quote(best.get("folder", "FOLDER"))  # an unreachable member does not report it
     steps = (
         f"stop it with `raycons down --name {name}`, save replica {best['id']}{where} with "
         f"`raycons backup FILE --from-store {folder}`, and restore that file. Do not destroy the "
@@ -184,7 +184,7 @@ def _recency(said: Mapping[str, Any]) -> tuple[int, int, int]:
 
 
 def _may_be_newer(said: Mapping[str, Any], best: Mapping[str, Any]) -> bool:
-    """Members that are unreachable, or run 0.8.0 or earlier, do not report their newest entry."""
+    """Unreachable members do not report their newest entry."""
     return said is not best and "newest_entry" not in said
 
 

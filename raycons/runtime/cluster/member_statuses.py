@@ -126,7 +126,7 @@ async def _fetch_status(
     try:
         for answer in asyncio.as_completed(asked):
             said = await answer
-            if "pid" in said:  # earlier releases leave it out over connections
+            if "pid" in said:
                 return said
     finally:
         for each in asked:

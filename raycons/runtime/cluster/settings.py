@@ -7,7 +7,6 @@ from typing import Any, Literal
 
 import msgspec
 
-from raycons.compatibility.constructors import with_new_fields
 from raycons.config import KIB, PROTOCOLS, MemberSettings, RaftSettings, Roles
 from raycons.consensus.configuration import duties
 from raycons.consensus.shapes import Majorities, Shape
@@ -49,9 +48,6 @@ class ClusterSettings(msgspec.Struct, frozen=True, kw_only=True):
     # laboratory sets it, for temporary clusters with fault injection.
     runner: bytes = b""
     state_machine: bool = False  # whether the members run a user's object, whose code is in the log
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return with_new_fields(self, "hosts", "runner", "state_machine")
 
     @property
     def size(self) -> int:

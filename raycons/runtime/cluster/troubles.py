@@ -14,7 +14,6 @@ from raycons.consensus.configuration import Configuration
 from raycons.runtime.transport.contract import PeerId
 
 CUT_OFF, CATCHING_UP, NO_ROOM = "cut off", "catching up", "no room"
-FAR_BEHIND_ENTRIES = 1000  # behind a leader of 0.6.0 or earlier, which reports no earlier commit
 
 Status = Mapping[str, Any]
 
@@ -40,7 +39,7 @@ def rejections(id: PeerId, serving: Mapping[PeerId, Status]) -> dict[PeerId, str
     reasons = {}
     for other, said in sorted(serving.items()):
         opening, reason = said.get("rejects", {}).get(str(id), (0, ""))
-        if reason and serving[id].get("opening", opening) == opening:  # 0.7.0 does not report it
+        if reason and serving[id]["opening"] == opening:
             reasons[other] = reason
     return reasons
 
@@ -58,8 +57,6 @@ def find_troubles(
 ) -> dict[PeerId, str]:
     """The `ReplicaStatus.trouble` of each serving member that has one."""
     due = max((said.get("earlier_commit", 0) for said in serving.values()), default=0)
-    if leader is not None and "earlier_commit" not in leader:
-        due = max(due, leader["commit"] - FAR_BEHIND_ENTRIES)
     followers = {} if leader is None else leader.get("followers", {})
     waits_s = [said["leaderless_s"] for said in serving.values() if "leaderless_s" in said]
     election_s = median_high(waits_s) if leader is None and waits_s else 0

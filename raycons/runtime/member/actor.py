@@ -6,6 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from raycons.runtime.member.ray_support.portable import portable, remote_class
+from raycons.runtime.member.ray_support.releases import Introduction
 from raycons.runtime.member.spec import MemberInfo, MemberSpec, TraceEvents
 
 if TYPE_CHECKING:
@@ -40,9 +41,9 @@ class Member:
     def __repr__(self) -> str:
         return self._description
 
-    async def introduce(self) -> MemberInfo:
-        """The member's identity, state and address."""
-        return await self._member_process.info()
+    async def introduce(self) -> Introduction:
+        """The member's identity, state and address; the caller gets a `MemberInfo`."""
+        return Introduction(self._member_process.spec.cluster, await self._member_process.info())
 
     async def make(self) -> MemberInfo:
         """Create the store; possible once."""
@@ -82,9 +83,8 @@ class Member:
         """Receive messages of a client that does not use the member's port."""
         return await self._member_process.transports.clients.exchange(token, greeting, frames)
 
-    async def collect(self, token: bytes, greeting: bytes) -> bytes:
-        """Return messages for such a client, once there are any."""
-        return await self._member_process.transports.clients.collect(token, greeting)
+    async def collect(self) -> None:
+        """Clients of 0.10.0 look this method up, but never call it."""
 
     async def status(self) -> dict[str, Any]:
         """The member's status; see `raycons.runtime.cluster.status`."""

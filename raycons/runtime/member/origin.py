@@ -3,11 +3,8 @@
 It is needed only if the files with the cluster's settings, one beside each store, are all lost.
 """
 
-from typing import Any
-
 import msgspec
 
-from raycons.compatibility.constructors import with_new_fields
 from raycons.consensus.configuration import Configuration
 from raycons.runtime.member.caspaxos.register_storage import RegisterStorage
 from raycons.runtime.member.protocol import GROUP
@@ -24,9 +21,6 @@ class StoreOrigin(msgspec.Struct, frozen=True):
     age: int  # increases with each configuration
     configuration: Configuration  # without peers if the replica has not learned it yet
     state_machine: bool = False  # whether the store has a user's object
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return with_new_fields(self, "state_machine")
 
 
 def read_origin(store: Store) -> StoreOrigin | None:

@@ -1,12 +1,10 @@
 """The arguments and results of a member's actor."""
 
 import enum
-from typing import Any
 
 import msgspec
 
 from raycons.charts.events import Event
-from raycons.compatibility.constructors import with_new_fields
 from raycons.config import MemberSettings, RaftSettings
 from raycons.consensus.configuration import Duty
 from raycons.runtime.transport.contract import PeerId
@@ -48,9 +46,6 @@ class MemberSpec(msgspec.Struct, frozen=True, kw_only=True):
     settings: bytes  # the cluster's settings, encoded; members only store them
     runner: bytes = b""  # see `ClusterSettings`
     state_machine: bool = False  # likewise
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return with_new_fields(self, "runner", "state_machine")
 
 
 class MemberInfo(msgspec.Struct, frozen=True, kw_only=True):

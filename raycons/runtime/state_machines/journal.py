@@ -128,7 +128,7 @@ class Journal:
         return stored
 
     def store_as_format_8(self, pieces: Iterable[bytes], id: int) -> None:
-        """As `begin` and all its steps, for a cluster that still has members of 0.9.0."""
+        """As `begin` and all its steps, while the log still has the format of 0.9.0."""
         for piece in pieces:
             self._put_piece(_PIECE, piece)
         self._replace_snapshot(id)

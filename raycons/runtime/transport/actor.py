@@ -4,12 +4,11 @@ It is slower than TCP, because a call takes a millisecond or more. Two members e
 to the other. That of the lower id is duplex and carries the frames of both, so a message and its
 answer share one call. A member notices that a peer has died when its open call to that peer fails.
 
-The actor that owns a transport has four async methods, which only forward:
+The actor that owns a transport has three async methods, which only forward:
 
     async def deliver(self, greeting: bytes, payload: bytes) -> bytes
     async def attend(self, greeting: bytes) -> bytes
     async def exchange(self, token: bytes, greeting: bytes, payload: bytes) -> bytes
-    async def collect(self, token: bytes, greeting: bytes) -> bytes
 """
 
 import asyncio
@@ -205,10 +204,6 @@ class ActorMemberTransport:
         """Handle a call of a client: a hello, or frames."""
         return await self.clients.exchange(token, greeting, payload)
 
-    async def collect(self, token: bytes, greeting: bytes) -> bytes:
-        """A client waits in this call for its answers."""
-        return await self.clients.collect(token, greeting)
-
     # --- ChannelOwner -----------------------------------------------------------------------------
 
     def verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
@@ -379,7 +374,7 @@ class ActorClientTransport:
             self._reasons.pop(id, None)
         for id in addresses.keys() - self._lines.keys():
             if self._pool is None:
-                self.open_own_channel(id)
+                self._lines[id] = self._own_channel(id)
             else:
                 key = self._pool, self._greeting, self._common.settings, id
                 multiplexer = shared_multiplexer(key, partial(self._new_multiplexer, id))
@@ -395,7 +390,7 @@ class ActorClientTransport:
         """Why the last attempt to reach a member failed; None: it did not fail."""
         return self._reasons.get(member)
 
-    # --- StreamOwner ------------------------------------------------------------------------------
+    # --- ChannelOwner -----------------------------------------------------------------------------
 
     def verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         """Why the actor that answered for `id` is not the expected member; None: it is."""
@@ -425,11 +420,11 @@ class ActorClientTransport:
         if first:
             self._handler.lost(id)
 
-    def open_own_channel(self, id: PeerId) -> None:
-        """Keep a channel to a member that no other client uses."""
+    def _own_channel(self, id: PeerId) -> ActorChannel:
+        """A channel to a member that no other client uses."""
         connect = partial(_client_methods, self._resolve, id, self._token, self._greeting)
         queue = reconnect_queue((self._cluster, id), self._common.settings, self._random)
-        self._lines[id] = ActorChannel(id, self, connect, self._common, self._random, queue)
+        return ActorChannel(id, self, connect, self._common, self._random, queue)
 
     def _new_multiplexer(self, id: PeerId) -> Multiplexer:
         greeting = msgspec.structs.replace(self._greeting, multiplexed=True)
@@ -444,8 +439,7 @@ async def _client_methods(
     if handle is None:
         return None
     exchange = partial(_remote(handle.exchange), token, encode_greeting(greeting))
-    collect = partial(_remote(handle.collect), token, encode_greeting(greeting))
-    return ActorMethods(hello=partial(exchange, b""), push=exchange, listen=collect)
+    return ActorMethods(hello=partial(exchange, b""), push=exchange)
 
 
 def _remote(method: Any) -> Any:

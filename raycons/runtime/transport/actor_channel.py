@@ -5,7 +5,7 @@
     listen   returns when the actor has frames for the caller, or after `LISTEN_S`
 
 On a duplex channel, one numbered call does the work of both `push` and `listen` (`actor_mailbox`).
-The answer to `hello` says whether the actor offers that; those of earlier releases do not.
+The answer to `hello` says whether the actor offers that, as it always does to a client.
 
 One call is always listening, and fails when the actor dies. A call that fails, or that Ray cannot
 submit, breaks the channel, which then reconnects. Ray authenticates the calls. The greeting
@@ -63,7 +63,7 @@ class ActorMethods(NamedTuple):
 
     hello: Callable[[], Awaitable[bytes]]
     push: Callable[[bytes], Awaitable[bytes]]
-    listen: Callable[[], Awaitable[bytes]]
+    listen: Callable[[], Awaitable[bytes]] | None = None  # only for channels between members
 
 
 class ChannelOwner(Protocol):
@@ -216,7 +216,7 @@ class ActorChannel:
 
     def _begin_listening(self, calls: ActorMethods, frames: bytes = b"") -> None:
         async def listen() -> Reply:
-            if self._duplex:
+            if self._duplex or calls.listen is None:
                 return await self._call(calls.push, numbered(next(_call_numbers), frames))
             return await self._call(calls.listen)
 

@@ -2,8 +2,8 @@
 
 Drivers connect in this way if they cannot reach the member's port. A channel carries one client, or
 all those of a process (`actor_streams`). It identifies itself by a random token, and sends frames
-with `exchange`. It always has a call waiting, which returns the member's frames for it: a numbered
-`exchange`, or `collect` in earlier releases. A channel without such a call for `GONE_S` is gone.
+with `exchange`. It always has a numbered call waiting, which returns the member's frames for it. A
+channel without such a call for `GONE_S` is gone.
 """
 
 import asyncio
@@ -79,7 +79,7 @@ class _Channel:
 
 
 class ActorClients:
-    """Serves `exchange` and `collect`, which the actor's methods of those names forward to."""
+    """Serves `exchange`, which the actor's method of that name forwards to."""
 
     def __init__(
         self, greeting: Greeting, handler: MemberHandler, common: TransportContext
@@ -117,14 +117,6 @@ class ActorClients:
         if number and self._is_open(channel):
             return await self._wait_for_frames(channel, number)
         return self._reply("")
-
-    async def collect(self, token: bytes, greeting: bytes) -> bytes:
-        """Return the frames for this channel as soon as there are some."""
-        channel = self._admit_channel(token, greeting)
-        if isinstance(channel, str):
-            return self._reply(channel)
-        channel.mailbox.release()  # an earlier call whose caller gave up must not take the frames
-        return await self._wait_for_frames(channel, 0)
 
     def respond(self, client: ClientId, group: int, message: Any) -> None:
         """Send `message` to a client; drop it if the client cannot receive it."""
@@ -328,7 +320,7 @@ class ActorClients:
 class WithActorClients:
     """A member's transport that also serves clients over actor calls.
 
-    The actor's methods forward to `exchange` and `collect` of `clients`.
+    The actor's `exchange` forwards to that of `clients`.
     """
 
     def __init__(self, transport: MemberTransport, clients: ActorClients) -> None:

@@ -12,9 +12,6 @@ In the frames of a multiplexed channel, `group` is the number of a stream, and `
 
 After a failed call, the streams reopen with the same numbers. The member then keeps their clients,
 because a disconnect could end their leases.
-
-A member of an earlier release does not have `multiplexed` in its greeting, and each client opens
-its own channel to it.
 """
 
 import asyncio
@@ -23,7 +20,7 @@ import logging
 from collections.abc import Awaitable, Callable, Hashable, Iterator
 from contextlib import contextmanager
 from random import Random
-from typing import Any, Protocol
+from typing import Any
 from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
@@ -44,18 +41,11 @@ OPEN, DATA, CLOSE = range(3)
 _multiplexers: WeakValueDictionary[Hashable, Multiplexer] = WeakValueDictionary()
 
 
-class StreamOwner(ChannelOwner, Protocol):
-    """A client's transport, which uses a stream like a channel."""
-
-    def open_own_channel(self, id: PeerId) -> None:
-        """The stream has stopped, because this member does not support multiplexing."""
-
-
 class Stream:
     """One client's part of a multiplexed channel."""
 
     def __init__(
-        self, multiplexer: Multiplexer, owner: StreamOwner, common: TransportContext
+        self, multiplexer: Multiplexer, owner: ChannelOwner, common: TransportContext
     ) -> None:
         self.owner = owner
         self.common = common
@@ -140,12 +130,8 @@ class Multiplexer:
 
     def channel_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
         """The channel is up."""
-        for stream in [*self._streams.values()]:
-            if greeting.multiplexed:
-                self.send(OPEN, stream.number)
-            else:
-                self.remove(stream)
-                stream.owner.open_own_channel(id)
+        for number in self._streams:
+            self.send(OPEN, number)
         return self._received
 
     def channel_closed(self, id: PeerId, reason: str) -> None:

@@ -35,7 +35,7 @@ from raycons.runtime.single_paxos.handle import (
     AsyncProposer,
     AsyncSynod,
 )
-from raycons.runtime.state_machines.kv.formats import COORDINATION
+from raycons.runtime.state_machines.kv.formats import ALL_OPERATIONS
 from tests.features.api.test_dropped_handles import handle_on
 from tests.runtime.client import cluster as fakes
 
@@ -172,7 +172,7 @@ def test_questions_about_locks_and_queues_end_though_no_member_answers(
     ask: Callable[[Cluster], Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     members = fakes.Cluster()
-    members.version = COORDINATION
+    members.version = ALL_OPERATIONS
     with handle_on(members) as cluster:
         cluster.kv().get("a")
         monkeypatch.setattr(members.transports[0], "send", lambda *_: None)

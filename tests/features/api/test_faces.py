@@ -42,14 +42,10 @@ INTERNAL = {
     "check_open",
     "client_settings",
     "cluster_ref",
-    "passport",
-    "charter",
     "reduce_kv",
     "reduce_lock",
     "reduce_queue",
     "reduce_ticket",
-    "remade_kv",
-    "remade_ticket",
 }
 
 

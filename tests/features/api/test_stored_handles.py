@@ -25,10 +25,3 @@ def test_handles_of_an_earlier_release_load(handles: Any) -> None:
     for handle in handles:
         cluster_ref = handle.__reduce__()[1][0]
         assert (cluster_ref.cluster_spec.name, cluster_ref.mark.revision) == ("prod", 7)
-
-
-def test_pickles_name_only_remakers_that_an_earlier_release_has(handles: Any) -> None:
-    remakers = [handle.__reduce__()[0] for handle in handles]
-    assert {each.__module__ for each in remakers} == {"raycons.cluster.passing"}  # as released
-    names = ["ArrivedCluster", "ArrivedKv", "arrived_cluster", "arrived_kv"]
-    assert [each.__qualname__ for each in remakers] == names

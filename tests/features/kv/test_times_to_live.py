@@ -22,7 +22,7 @@ def test_a_time_to_live_needs_members_that_know_it(version: int) -> None:
         kv = AsyncKv(client)
         assert await kv.add("n") == 1
         if version == 2:
-            with pytest.raises(Unsupported, match="without this operation"):
+            with pytest.raises(Unsupported, match="lacks this operation"):
                 await kv.add("n", ttl=60)
         else:
             assert await kv.add("n", ttl=60) == 2

@@ -12,23 +12,19 @@ LIMIT_S = 0.3
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("version", "done"), [(6, 2), (5, 0)])
 @in_an_office
-async def test_items_outlast_their_limit_unless_the_members_are_of_an_earlier_release(
+async def test_items_outlast_their_limit_while_the_clock_of_their_call_is_stopped(
     office: Office,  # noqa: F811
-    version: int,
-    done: int,
 ) -> None:
-    office.version = version
     queue, claims = office.queue(attempts=1, at_most=LIMIT_S), office.key_value._leases.claims
 
     async def function(_: list[int]) -> None:
         with clock_stopped():
             for _step in range(3):
-                while done and claims.next_expiry_us() <= office.index + LIMIT_S * SECOND_US:
+                while claims.next_expiry_us() <= office.index + LIMIT_S * SECOND_US:
                     await turns()
                 office.pass_time(LIMIT_S)
             await asyncio.sleep(LIMIT_S / 2)
 
     await queue.put_all(range(2))
-    assert await queue.work(function, batch_size=2, timeout=0) == done
+    assert await queue.work(function, batch_size=2, timeout=0) == 2

@@ -9,7 +9,7 @@ from raycons.features.queues.builder import QueueOperationBuilder
 from raycons.runtime.client.claims import acquiring
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.serialization.codecs import codec_named
-from raycons.runtime.state_machines.kv.formats import COORDINATION
+from raycons.runtime.state_machines.kv.formats import ALL_OPERATIONS
 from tests.runtime.client.cluster import ADDRESSES, Cluster
 
 
@@ -29,7 +29,7 @@ class Failing:
 def test_an_item_that_its_codec_cannot_read_returns_to_the_queue() -> None:
     async def take() -> None:
         cluster = Cluster()
-        cluster.version = COORDINATION
+        cluster.version = ALL_OPERATIONS
         client = AsyncClient(cluster.transport, ADDRESSES)
         queue = AsyncQueue(
             client, QueueOperationBuilder("jobs", Failing(), client.settings, attempts=5)
@@ -53,7 +53,7 @@ async def give_back_and_fail(queue: AsyncQueue[bytes]) -> None:
 def test_a_block_can_finish_its_items_itself() -> None:
     async def take() -> None:
         cluster = Cluster()
-        cluster.version = COORDINATION
+        cluster.version = ALL_OPERATIONS
         client = AsyncClient(cluster.transport, ADDRESSES)
         queue = AsyncQueue(
             client, QueueOperationBuilder("jobs", codec_named("bytes"), client.settings, attempts=5)
@@ -81,7 +81,7 @@ def test_taking_many_items_waits_as_long_for_the_cluster_as_taking_one(
 
     async def take() -> None:
         cluster = Cluster()
-        cluster.version = COORDINATION
+        cluster.version = ALL_OPERATIONS
         client = AsyncClient(cluster.transport, ADDRESSES)
         queue = AsyncQueue(
             client, QueueOperationBuilder("jobs", codec_named("bytes"), client.settings, attempts=5)
@@ -118,7 +118,7 @@ class OnlyLetters:
 def test_an_unreadable_item_does_not_keep_back_the_others() -> None:
     async def take() -> None:
         cluster = Cluster()
-        cluster.version = COORDINATION
+        cluster.version = ALL_OPERATIONS
         client = AsyncClient(cluster.transport, ADDRESSES)
         queue = AsyncQueue(
             client, QueueOperationBuilder("jobs", OnlyLetters(), client.settings, attempts=2)

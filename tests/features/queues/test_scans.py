@@ -5,7 +5,6 @@ from collections.abc import Awaitable, Callable
 from itertools import count, islice
 from typing import Any
 
-import msgspec
 import pytest
 
 from raycons.features.queues import AsyncQueue
@@ -14,8 +13,6 @@ from raycons.runtime.state_machines.kv.queues import producers
 from raycons.runtime.state_machines.kv.queues.messages import (
     MAX_ITEMS,
     Enqueue,
-    ItemsListed,
-    ListItems,
 )
 
 from .test_work_queues import Office, in_an_office, office  # noqa: F401
@@ -147,24 +144,3 @@ async def test_a_listing_reaches_the_last_item_in_any_state(
     await fail_all(queue)
     await queue.put(ITEMS, **last)
     assert [each.value for each in await queue.items(0)] == [*range(ITEMS + 1)]
-
-
-@pytest.mark.parametrize("version", [2, 3, 8])
-@in_an_office
-async def test_members_of_earlier_releases_retry_all_items(
-    office: Office, version: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    list_items = producers.ProducerOperations.list_items
-
-    def as_released(self: Any, asked: ListItems) -> ItemsListed:
-        found = list_items(self, ListItems(*msgspec.structs.astuple(asked)[:3]))
-        assert isinstance(found, ItemsListed)
-        return ItemsListed(found.items)
-
-    monkeypatch.setattr(producers.ProducerOperations, "list_items", as_released)
-    office.version = version
-    queue = office.queue(attempts=1)
-    await queue.put_all(range(ITEMS))
-    for _ in range(ITEMS):
-        await (await queue.take()).give_back()
-    assert await queue.retry() == (await queue.length()).free == ITEMS

@@ -407,29 +407,6 @@ async def test_a_transaction_changes_nothing_if_its_item_went_to_another_program
 # --- half-upgraded groups -------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("version", [2, 3])
-@in_an_office
-async def test_a_half_upgraded_group_serves_what_earlier_releases_could(
-    office: Office, version: int
-) -> None:
-    office.version = version
-    queue = office.queue(attempts=1)
-    ticket = await queue.put("a")
-    await queue.put_all("bcd")
-    await (await queue.take()).give_back("an error that this format cannot keep")
-    async with await queue.take_many(2) as items:
-        await items.done(["results", "neither"])
-    for call in (queue.put(1, priority=1), queue.every(1, 1), office.queue(delay=1).take()):
-        with pytest.raises(errors.Unsupported):
-            await call
-    assert [(each.value, each.id) for each in await queue.aside()] == [("a", ticket.id)]
-    office.version = VERSION
-    office.elect(1)
-    await queue.put("urgent", priority=1)
-    await queue.retry([ticket])
-    assert await drained(queue) == ["urgent", "a", "d"]
-
-
 # --- schedules ------------------------------------------------------------------------------------
 
 
@@ -571,16 +548,6 @@ async def test_the_status_says_how_to_reset_a_schedule_that_ticked_in_the_future
     assert service.notes == ()
     await propose(office, wall_us() + 60 * SECOND_US)
     assert "on time" in await drained(queue)
-
-
-@in_an_office
-async def test_a_group_with_format_4_has_schedules(office: Office) -> None:
-    office.version = 4
-    queue = office.queue()
-    await queue.every(60, "report")
-    for after_s in (0, 60):
-        await propose(office, wall_us() + after_s * SECOND_US)
-    assert (await drained(queue))[-1:] == ["report"]
 
 
 @in_an_office

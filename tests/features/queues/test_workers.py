@@ -102,11 +102,9 @@ def test_a_result_that_nobody_keeps_is_not_encoded(program: Program) -> None:
     assert program.left() == []
 
 
-@pytest.mark.parametrize(("version", "attempts"), [(5, 1), (4, 5)])
 def test_an_item_whose_result_cannot_be_stored_is_dead_lettered_and_the_work_goes_on(
-    program: Program, version: int, attempts: int
+    program: Program,
 ) -> None:
-    program.office.version = version
     queue, calls = program.queue(), list[int]()
     large, small = queue.put(2 << 20), queue.put(1)
 
@@ -115,7 +113,7 @@ def test_an_item_whose_result_cannot_be_stored_is_dead_lettered_and_the_work_goe
         return bytes(size)
 
     assert queue.work(function, timeout=0) == 1
-    assert (calls, small.result()) == ([2 << 20] * attempts + [1], b"\0")
+    assert (calls, small.result()) == ([2 << 20, 1], b"\0")
     with pytest.raises(errors.ItemFailed, match="its result cannot be stored: the value has more"):
         large.result()
 
@@ -171,16 +169,6 @@ async def test_retry_after_delays_all_items_of_a_call_and_costs_no_attempt(
         office.pass_time(seconds)
         assert await queue.work(function, batch_size=2, timeout=0) == done
     assert calls == [[0, 1]] * 2
-
-
-def test_with_an_earlier_release_retry_after_is_an_error_like_others(program: Program) -> None:
-    program.office.version = 4
-    queue = program.queue(attempts=1)
-    queue.put(1)
-    queue.take().give_back(errors.RetryAfter(30))
-    assert program.left() == [("aside", 1)]
-    with pytest.raises(errors.Unsupported):
-        queue.pause()
 
 
 @in_an_office
@@ -470,12 +458,6 @@ def test_coroutines_have_as_many_threads_as_they_ask_for(program: Program) -> No
 
     queue.put_all(range(40))
     assert queue.work(function, concurrency=40, timeout=0) == 40
-
-
-def test_with_an_earlier_release_calls_run_side_by_side(program: Program) -> None:
-    program.office.version = 4
-    program.queue().put_all(range(9))
-    assert program.queue().work(lambda _: None, concurrency=2, batch_size=2, timeout=0) == 9
 
 
 @pytest.mark.parametrize(("kind", "counted"), [(SystemExit, 1), (KeyboardInterrupt, 0)])

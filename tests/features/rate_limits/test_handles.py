@@ -181,13 +181,6 @@ def test_a_call_waits_for_a_cluster_that_is_away(
     assert limiter.take(5, timeout=SOON_S)
 
 
-def test_members_of_an_earlier_release_have_no_rate_limits() -> None:
-    members = fakes.Cluster()
-    members.version = 3
-    with handle_on(members) as cluster, pytest.raises(errors.Unsupported, match="every member"):
-        cluster.limiter("llm", 5).take()
-
-
 def test_a_process_forgets_names_that_it_no_longer_uses(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -249,16 +242,6 @@ def test_a_correction_that_failed_can_be_repeated(cluster: Cluster, members: fak
     assert [limiter.take(6, blocking=False) for _ in range(2)] == [True, False]
     with pytest.raises(errors.BadArgument, match="n is -1"):
         reservation.correct(-1)
-
-
-def test_members_of_an_earlier_release_keep_the_estimate() -> None:
-    members = fakes.Cluster()
-    members.version = 4
-    with handle_on(members) as cluster:
-        reservation = cluster.limiter("llm", 5).reserve(3)
-        with pytest.raises(errors.Unsupported, match="every member"):
-            reservation.correct(1)
-        assert reservation.permits == 3
 
 
 @pytest.mark.slow

@@ -22,7 +22,6 @@ from raycons.cli.clusters import status as status_command
 from raycons.cli.state_machine import skip_call
 from raycons.runtime.cluster.supervision.membership import CHANGE_S
 from raycons.runtime.system import processes
-from tests import releases
 from tests.runtime.cluster.cluster_factory import ClusterFactory, is_healthy
 from tests.waiting import eventually
 
@@ -359,47 +358,6 @@ def test_the_archive_keeps_the_object(cluster_factory: ClusterFactory, tmp_path:
             assert copy.state_machine(timeout=120).deposit("ann") == 31
     finally:
         raycons.stop(name, destroy=True, path=tmp_path)
-
-
-OLD_CLIENT = """
-import sys, raycons
-assert raycons.__version__ == "0.8.0"
-with raycons.connect(sys.argv[1]) as cluster, cluster.lock("old"):
-    cluster.kv().put("old", b"1")
-    assert cluster.status().leader
-"""
-OLD_MEMBER = """
-import pathlib, random, sys
-from raycons.config import MemberSettings, RaftSettings
-from raycons.member.engine import Engine
-from raycons.member.protocol import GROUP
-from raycons.store import directory
-store = directory.open(pathlib.Path(sys.argv[2]), sys.argv[1], 1).open_store()
-Engine(group=GROUP, store=store, make_machine=None, ports=None, raft=RaftSettings(),
-       member=MemberSettings(), random=random.Random(), now=0.0)
-"""
-
-
-@pytest.mark.long
-def test_the_last_release_uses_keys_and_locks_but_refuses_the_store(
-    cluster_factory: ClusterFactory, tmp_path: Path
-) -> None:
-    import ray
-
-    release = releases.check_out("3c44c42e", tmp_path / "release")
-    environment = {**os.environ, "RAY_ADDRESS": ray.get_runtime_context().gcs_address}
-
-    def run(program: str) -> subprocess.CompletedProcess[str]:
-        command = [sys.executable, "-c", program, cluster_factory.name, str(tmp_path)]
-        options: dict[str, Any] = {"capture_output": True, "text": True, "timeout": 240}
-        return subprocess.run(command, cwd=release, env=environment, check=False, **options)
-
-    cluster_factory.start(state_machine=Bank, replicas=1).state_machine().deposit("ann")
-    client = run(OLD_CLIENT)
-    assert client.returncode == 0, client.stderr
-    raycons.stop(cluster_factory.name)
-    assert "run a newer raycons here" in run(OLD_MEMBER).stderr
-    assert cluster_factory.start(client=PATIENT).state_machine().balance("ann") == 1
 
 
 class SlowToRestore(Bank):

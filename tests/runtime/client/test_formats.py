@@ -52,7 +52,7 @@ def test_a_counter_has_a_frame_of_its_own(driver: Driver) -> None:
 
 @pytest.mark.parametrize(
     ("version", "reason"),
-    [(1, "some members still run a release without locks"), (NO_LOG, "CASPaxos has no log")],
+    [(1, "still has format 1"), (NO_LOG, "CASPaxos has no log")],
 )
 def test_an_operation_is_not_sent_to_a_group_with_an_older_format(
     version: int, reason: str
@@ -95,7 +95,7 @@ def test_an_operation_of_a_later_format_waits_for_that_format(
     assert msgspec.msgpack.decode(command(message).body, type=AnyOperations) == (GrantLease(1),)
     for result in (driver.results["held"], driver.results["add"]):
         assert isinstance(result, Unsupported)
-        assert "some members still run a release without this operation" in str(result)
+        assert "still has format 2, which lacks this operation" in str(result)
     driver.lead(1, version=3)
     driver.results.clear()
     add(driver)

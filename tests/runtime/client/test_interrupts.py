@@ -27,7 +27,7 @@ from raycons.runtime.state_machines.kv.coordination import (
     ListClaims,
     QueueLengths,
 )
-from raycons.runtime.state_machines.kv.formats import Replies
+from raycons.runtime.state_machines.kv.formats import ALL_OPERATIONS, Replies
 
 from .cluster import ADDRESSES, Cluster
 
@@ -85,7 +85,7 @@ class LocalCluster:
 
     def __init__(self) -> None:
         self.cluster = Cluster()
-        self.cluster.version = 3
+        self.cluster.version = ALL_OPERATIONS
         self.client = BlockingClient(self._connect)
         self.locks = 0
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raycons.errors import LockLost, NotHeld, OutcomeUnknown, QueueEmpty, Unsupported
+from raycons.errors import LockLost, NotHeld, OutcomeUnknown, QueueEmpty
 from raycons.features.locks.handles import AsyncLock
 from raycons.features.queues import AsyncItem, AsyncQueue
 from raycons.features.queues.builder import QueueOperationBuilder
@@ -15,8 +15,8 @@ from raycons.runtime.client.claims.claim_request import ClaimRequest
 from raycons.runtime.client.claims.claim_session import LEARN_S
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.serialization.codecs import codec_named
-from raycons.runtime.state_machines.kv.coordination import Push, Release
-from raycons.runtime.state_machines.kv.formats import AnyOperation, first_format
+from raycons.runtime.state_machines.kv.coordination import Push
+from raycons.runtime.state_machines.kv.formats import AnyOperation
 from tests.features.locks.test_locks import LocalCluster, on_a_loop
 from tests.runtime.client.test_claim_session import TTL_S, Client
 
@@ -161,25 +161,11 @@ async def test_a_block_that_released_its_lock_does_not_raise() -> None:
     await local_cluster.until(working)
 
 
-class Outdated(Worker):
-    """A client of a group with the second format of commands."""
-
-    def submit(self, operation: AnyOperation, timeout_s: float, then: Any) -> None:
-        if isinstance(operation, Release) and first_format(operation) > 2:
-            self.call_later(0.0, lambda: then(Unsupported("some members run an earlier release")))
-        else:
-            super().submit(operation, timeout_s, then)
-
-
-@pytest.mark.parametrize(("kind", "counted"), [(Worker, 0), (Outdated, 5)])
-def test_an_item_that_no_program_has_seen_is_not_dead_lettered(
-    kind: type[Worker], counted: int
-) -> None:
+def test_an_item_that_no_program_has_seen_is_not_dead_lettered() -> None:
     """As during an election: programs stop waiting, and the cluster gets their requests later."""
     local_cluster = LocalCluster()
-    client = kind(local_cluster, 1)
-    attempts = 5 if kind is Worker else 0
-    *abandoned, holder = (ItemClaim.of(b"queue/jobs", attempts=attempts) for _ in range(6))
+    client = Worker(local_cluster, 1)
+    *abandoned, holder = (ItemClaim.of(b"queue/jobs", attempts=5) for _ in range(6))
     client.claim_session.claim(ClaimRequest(b"lock/any").new_handle())  # for the lease
     local_cluster.run(1.0)
     local_cluster.group.do(Push(b"queue/jobs", b"work"))
@@ -189,4 +175,4 @@ def test_an_item_that_no_program_has_seen_is_not_dead_lettered(
         local_cluster.run(0.1)
     client.claim_session.claim(holder)
     local_cluster.run(0.1)
-    assert holder.item.deliveries == counted
+    assert holder.item.deliveries == 0

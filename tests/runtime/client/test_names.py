@@ -18,7 +18,7 @@ from raycons.features.queues.builder import QueueOperationBuilder
 from raycons.runtime.client.claims.lease_manager import LeaseOwner
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.serialization.codecs import codec_named
-from raycons.runtime.state_machines.kv.formats import COORDINATION
+from raycons.runtime.state_machines.kv.formats import ALL_OPERATIONS
 
 from .cluster import ADDRESSES, Cluster
 
@@ -43,7 +43,7 @@ def queue(client: AsyncClient, name: str, codec: str = "cloudpickle") -> AsyncQu
 def with_client(use: Callable[[AsyncClient, Cluster], Coroutine[Any, Any, None]]) -> None:
     async def main() -> None:
         cluster = Cluster()
-        cluster.version = COORDINATION
+        cluster.version = ALL_OPERATIONS
         client = AsyncClient(cluster.transport, ADDRESSES)
         await use(client, cluster)
         await client.close()

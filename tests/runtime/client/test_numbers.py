@@ -104,7 +104,6 @@ ELSEWHERE = {
     "Cluster.map",
     "Cluster.map_batches",
     "Cluster.reduce_ticket",
-    "Cluster.remade_ticket",
     "Cluster.state_machine",
 }
 

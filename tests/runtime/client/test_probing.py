@@ -40,9 +40,8 @@ def test_a_client_moves_for_a_clear_and_lasting_gain() -> None:
         ({3: 0.045, 2: 0.05}, PLAIN),
         ({3: 0.0002, 2: 0.001}, PLAIN),
         (NEARER, ProbeReply(0.0, agreed=frozenset())),
-        (NEARER, {"id": 1, "protocol": "caspaxos"}),
     ],
-    ids=["small ratio", "small difference", "hot key", "earlier release"],
+    ids=["small ratio", "small difference", "hot key"],
 )
 def test_a_client_stays(times_s: dict[int, float], reply: Any) -> None:
     driver = opened()

@@ -14,6 +14,7 @@ from raycons.runtime.client.retrying import retry_until_served
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.serialization.codecs import codec_named
+from raycons.runtime.state_machines.kv.formats import ALL_OPERATIONS
 from raycons.runtime.transport.contract import Address, PeerId
 
 from .cluster import ADDRESSES, Cluster
@@ -26,7 +27,7 @@ class LocalCluster:
 
     def __init__(self) -> None:
         self.cluster = Cluster()
-        self.cluster.version = 3
+        self.cluster.version = ALL_OPERATIONS
         self.client = AsyncClient(self.cluster.transport, ADDRESSES, self.search, SETTINGS)
         self.error: errors.RayconsError = errors.Unavailable("no member answers")
         self.searches = 0

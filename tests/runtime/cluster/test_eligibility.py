@@ -1,12 +1,10 @@
 """Which hosts may hold replicas, and how repair and moves respect that; without Ray."""
 
 import asyncio
-import pickle
 from pathlib import Path
 from typing import Any
 
 import click
-import msgspec
 import pytest
 import yaml
 from ray.autoscaler._private.util import prepare_config
@@ -116,14 +114,6 @@ def test_the_choice_is_stored_but_does_not_follow_a_backup() -> None:
     assert settings_for_resume(chosen, ClusterSettings(), ()) == chosen
     assert settings_for_resume(chosen, ClusterSettings(), ["hosts"]).hosts is None
     assert settings_for_restore(chosen, {}).hosts is None
-
-
-def test_a_reader_without_a_new_setting_ignores_it() -> None:
-    earlier = msgspec.defstruct("ClusterSettings", [("replicas", int)])
-    for settings in (ClusterSettings(), ClusterSettings(hosts=(("a", "b"),))):
-        assert pickle.loads(pickle.dumps(settings)) == settings
-    convert, (fields, _) = ClusterSettings(replicas=5, hosts=()).__reduce__()
-    assert convert(fields, earlier) == earlier(5)
 
 
 def test_of_two_nodes_on_one_host_the_one_that_may_hold_replicas_counts(

@@ -27,7 +27,7 @@ def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
 class Member:
     """Answers as a member does. With each request, it applies `rate` entries, up to `end`."""
 
-    store: str = "done"  # or "old", for a release without the check
+    store: str = "done"
     data: str = "a"
     applied: int = 100
     rate: int = 0
@@ -42,8 +42,6 @@ class Member:
     is_in_time: bool = False
 
     def answer(self, verify: Any) -> dict[str, Any]:
-        if self.store == "old":
-            return {"state": "serving"}
         if type(verify) is CheckStore:
             return {
                 "check": self.store,
@@ -103,6 +101,7 @@ def check(
                 "id": id,
                 "configuration": msgspec.to_builtins(configuration),
                 "configuration_index": 1,
+                "opening": 7,
                 "rejects": {str(peer): (7, "an old copy") for peer in by_id[id].rejects},
             }
         if not by_id[id].reaches_quorum:
@@ -131,7 +130,6 @@ def test_an_index_is_found_whether_writes_are_absent_steady_or_end(writes: dict[
     ("odd", "store", "reason"),
     [
         (Member(applied=40, reaches_quorum=False), "intact", "behind: it has applied 40 of 100"),
-        (Member(store="old"), "not read", "older release"),
         (Member(version="0.9.0", data="b"), "intact", "older release, 0.9.0"),
         (Member(state="gone"), "not read", "it is gone"),
     ],
@@ -146,7 +144,7 @@ def test_a_member_that_cannot_be_compared_is_no_finding(
 
 
 def test_a_single_state_agrees_with_nothing() -> None:
-    report = check(Member(), Member(applied=1, reaches_quorum=False), Member(store="old"))
+    report = check(Member(), Member(applied=1, reaches_quorum=False), Member(state="gone"))
     assert (report.ok, report.index, report.members[0].comparison) == (True, None, "not compared")
 
 
@@ -202,9 +200,9 @@ def test_damaged_members_are_replaced_one_at_a_time_from_one_that_has_passed() -
     ]
 
 
-@pytest.mark.parametrize(("protocol", "third"), [("raft", "old"), ("caspaxos", "done")])
+@pytest.mark.parametrize(("protocol", "third"), [("raft", "gone"), ("caspaxos", "serving")])
 def test_nobody_is_replaced_if_too_few_have_passed(protocol: str, third: str) -> None:
-    members = Member(store="damaged"), Member(store="damaged"), Member(store=third)
+    members = Member(store="damaged"), Member(store="damaged"), Member(state=third)
     report = check(*members, protocol=protocol)
     assert "could cost the quorum" in report.advice[0]
     assert not steps(report)

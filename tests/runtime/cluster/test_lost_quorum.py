@@ -126,7 +126,7 @@ def test_the_advice_fits_the_cluster() -> None:
     assert not note(member(1), *lost, protocol="caspaxos")
     assert not note(member(1), *lost, storage="memory")
     assert "--archive s3://b`" in note(member(1) | {"archive": {"url": "s3://b"}}, *lost)
-    assert "--from-store FOLDER" in note(serving(1), *lost), "a member of an earlier release"
+    assert "--from-store FOLDER" in note(serving(1), *lost), "it has not reported its folder"
 
 
 def test_a_stop_loses_data_if_the_quorum_needs_members_without_files() -> None:

@@ -27,9 +27,9 @@ class Method:
 class Answering:
     """A supervisor that keeps its data in a place."""
 
-    def __init__(self, root: str, *, tells: bool = True) -> None:
+    def __init__(self, root: str) -> None:
         self.default_root = Method(root)
-        self.__ray_call__ = Method(tells)
+        self.__ray_call__ = Method("/theirs")
 
 
 def test_a_home_that_is_not_used_is_said(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -39,7 +39,6 @@ def test_a_home_that_is_not_used_is_said(monkeypatch: pytest.MonkeyPatch, tmp_pa
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         asyncio.run(_warn_of_other_root("prod", Answering("/mine")))
-        asyncio.run(_warn_of_other_root("prod", Answering("/theirs", tells=False)))  # older
         monkeypatch.chdir(tmp_path)
         monkeypatch.setenv("RAYCONS_HOME", "mine")  # as only former releases took it
         asyncio.run(_warn_of_other_root("prod", Answering(str(tmp_path / "mine"))))

@@ -162,7 +162,7 @@ def test_the_slower_of_two_programs_joins_the_faster(
 ) -> None:
     tries, joined = iter([errors.ClusterHeld("another was faster"), None]), []
 
-    started = SimpleNamespace(client=None)
+    started = SimpleNamespace(client=None, wait_for_all_operations=lambda _: asyncio.sleep(0))
 
     async def start(*_: Any) -> SimpleNamespace:
         if (error := next(tries)) is not None:

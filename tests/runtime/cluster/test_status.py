@@ -44,6 +44,7 @@ def serving(id: int, *, role: str = "follower", term: int = 5, commit: int = 40)
         "id": id,
         "state": "serving",
         "reason": "",
+        "opening": 0,
         "role": role,
         "term": term,
         "leader": 1,

@@ -106,11 +106,6 @@ def test_the_status_says_how_much_room_a_snapshot_lacks_also_in_advance() -> Non
     assert "if it fell behind: free 3 MiB" in status.notes[0]
 
 
-def test_a_member_far_behind_a_leader_of_an_earlier_release_does_not_count() -> None:
-    answers = {1: serving(1, role="leader", commit=5000), 2: serving(2, commit=4990), 3: serving(3)}
-    assert verdict(summarize(CLUSTER_SPEC, answers, ())) == (0, {3: "catching up"})
-
-
 @pytest.mark.parametrize(
     ("broken", "expected"),
     [

@@ -125,21 +125,3 @@ class EarlierRead(msgspec.Struct, frozen=True, array_like=True):
     machine: int
     level: int
     payload: bytes
-
-
-def test_members_and_clients_of_an_earlier_release_understand_commands() -> None:
-    fields = [("request", int), ("machine", int), ("payload", bytes)]
-    earlier = msgspec.defstruct("EarlierSubmit", fields, array_like=True)
-    _, body = CODEC.encode(protocol.Submit(1, 0, b"txn", freeing=(0,)))
-    assert msgspec.msgpack.decode(body, type=earlier) == earlier(1, 0, b"txn")
-    body = msgspec.msgpack.encode(earlier(1, 0, b"txn"))
-    assert CODEC.decode(KINDS[protocol.Submit], body) == protocol.Submit(1, 0, b"txn")
-
-
-def test_members_and_clients_of_an_earlier_release_understand_reads() -> None:
-    """A member that does not know the level answers linearizably, which is never too old."""
-    _, body = CODEC.encode(protocol.Read(1, 0, protocol.BOUNDED, b"get", 40, 0.5))
-    assert msgspec.msgpack.decode(body, type=EarlierRead) == EarlierRead(1, 0, 3, b"get")
-    earlier = msgspec.msgpack.encode(EarlierRead(1, 0, protocol.ReadLevel.STALE, b"get"))
-    read = CODEC.decode(KINDS[protocol.Read], earlier)
-    assert read == protocol.Read(1, 0, protocol.ReadLevel.STALE, b"get", 0, None)

@@ -1,12 +1,15 @@
 """Members that apply the same commands to their copies of an object, without a protocol."""
 
+import io
 from typing import Any
 
 import msgspec
 
-from raycons.runtime.objects.code.bundles import MemberClasses
-from raycons.runtime.objects.code.definition import Definition
+from raycons.runtime.objects.code import checks
+from raycons.runtime.objects.code.bundles import BundlePickler, Manifest, MemberClasses
+from raycons.runtime.objects.code.definition import Definition, _contents
 from raycons.runtime.objects.machine import ObjectMachine
+from raycons.runtime.objects.names import ValuePickler
 from raycons.runtime.objects.outcomes import CallerClasses, encode_arguments, result_of
 from raycons.runtime.objects.process.host import Host
 from raycons.runtime.stamps import current_stamp
@@ -23,9 +26,12 @@ from raycons.runtime.state_machines.kv.objects import (
     Description,
     Examination,
     Examine,
+    Install,
     Query,
     TryInstall,
 )
+from raycons.runtime.user_code.by_value import in_modules
+from raycons.runtime.user_code.program import can_be_copied, own_packages, target_packages
 from tests.runtime.objects import programs
 from tests.runtime.state_machines.dict_state import DictState
 
@@ -36,6 +42,17 @@ decode_operations = msgspec.msgpack.Decoder(list[AnyOperation]).decode
 
 def call_of(method: str, *arguments: Any) -> Call:
     return Call(method, encode_arguments(method, arguments))
+
+
+def install_of_0_9(definition: Definition) -> Install:
+    """The operation as 0.9.0 has put it into its logs."""
+    with own_packages(target_packages()):
+        contents = _contents(definition._kind, definition._value, can_be_copied)
+        keys, file = checks.sendable(contents.kinds).keys, io.BytesIO()
+        pickler = ValuePickler(file, in_modules(can_be_copied), keys.get, by_name=False)
+        pickler.dump(definition._value)
+        code = BundlePickler().bundle(contents.kinds, {}, Manifest())
+    return Install(definition.info, code, file.getvalue(), definition._seed)
 
 
 class Group:
@@ -73,7 +90,7 @@ class Group:
         definition, found = Definition(state_machine, version, seed=7), self.describe()
         install = definition.first.operation
         if self.format < BY_NAME_FORMAT:
-            install = definition.for_released_members()
+            install = install_of_0_9(definition)
         elif (info := found.info or found.dormant) is not None:
             examined = self.ask(Examine(with_names=True)).value
             names = msgspec.msgpack.decode(examined, type=Examination).names

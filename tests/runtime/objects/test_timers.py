@@ -251,7 +251,7 @@ def test_a_bad_timer_raises_in_the_method_that_sets_it(
     assert group.machines[0].status()["timers"] == 2 * ("limit" in words)
 
 
-def test_neither_a_query_nor_a_cluster_with_older_members_can_set_one() -> None:
+def test_neither_a_query_nor_an_entry_of_format_8_can_set_one() -> None:
     with pytest.raises(Unsupported, match="not a query"):
         Group(Alarms).query("read", lambda it: it.set(1))
     with pytest.raises(Unsupported, match="all members must run"):

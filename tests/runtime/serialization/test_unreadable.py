@@ -10,7 +10,7 @@ from raycons.errors import BadArgument
 from raycons.features.kv.handle import AsyncKv
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.serialization.unreadable import TolerantCodec, Unreadable
-from raycons.runtime.state_machines.kv.formats import COORDINATION
+from raycons.runtime.state_machines.kv.formats import ALL_OPERATIONS
 from tests.runtime.client.cluster import ADDRESSES, Cluster
 
 Read = Callable[[AsyncKv[Any]], Coroutine[Any, Any, Any]]
@@ -19,7 +19,7 @@ Read = Callable[[AsyncKv[Any]], Coroutine[Any, Any, Any]]
 def with_foreign_value(use: Callable[[AsyncClient], Coroutine[Any, Any, None]]) -> None:
     async def main() -> None:
         cluster = Cluster()
-        cluster.version = COORDINATION
+        cluster.version = ALL_OPERATIONS
         client = AsyncClient(cluster.transport, ADDRESSES)
         config: AsyncKv[Any] = AsyncKv(client, "json")
         await config.put("config/batch", 32)

@@ -17,6 +17,7 @@ from raycons.runtime.transport import actor_clients, actor_mailbox
 from raycons.runtime.transport.actor import ActorClientTransport, ActorMemberTransport
 from raycons.runtime.transport.actor_channel import Reply, decode_reply, encode_reply
 from raycons.runtime.transport.actor_clients import ActorClients, WithActorClients
+from raycons.runtime.transport.actor_mailbox import numbered, split_number
 from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, Address
 from raycons.runtime.transport.handshake import encode_greeting
 from raycons.runtime.transport.network_filter import NetworkFilter
@@ -68,9 +69,6 @@ def make_actor_class() -> Any:
 
         async def exchange(self, token: bytes, greeting: bytes, frames: bytes) -> bytes:
             return await self.transport.exchange(token, greeting, frames)
-
-        async def collect(self, token: bytes, greeting: bytes) -> bytes:
-            return await self.transport.collect(token, greeting)
 
         async def send(self, to: int, messages: list[tuple[int, bytes]]) -> None:
             for message in messages:
@@ -208,7 +206,6 @@ class Ending:
         self.refused = refused  # the call that cannot be made any more: hello, listen or push
         self.reply = reply
         self.exchange = self._Method(self._exchange)
-        self.collect = self._Method(self._collect)
 
     class _Method:
         def __init__(self, call: Callable[..., Any]) -> None:
@@ -218,10 +215,8 @@ class Ending:
             return self
 
     def _exchange(self, token: bytes, greeting: bytes, frames: bytes) -> Any:
-        return self._answer("push" if frames else "hello")
-
-    def _collect(self, token: bytes, greeting: bytes) -> Any:
-        return self._answer("listen")
+        number, frames = split_number(frames)
+        return self._answer("push" if frames else "listen" if number else "hello")
 
     def _answer(self, call: str) -> Any:
         if call == self.refused:
@@ -243,7 +238,7 @@ def test_a_line_ends_quietly_with_the_interpreter(refused: str) -> None:
         loop.set_exception_handler(lambda _, context: complaints.append(str(context)))
         transport_factory = support.TransportFactory()
         told = support.Recorder()
-        reply = encode_reply(Reply(transport_factory.greeting(1, 1), "", b""))
+        reply = encode_reply(Reply(transport_factory.greeting(1, 1), "", b"", duplex=True))
         ending = Ending(refused, reply)
 
         def resolve(id: int) -> Any:
@@ -393,7 +388,9 @@ def test_a_client_that_stops_collecting_is_gone(
     async def scenario(transport_factory: Any) -> None:
         member, told = alone(transport_factory)
         hello = encode_greeting(transport_factory.greeting(0, 0))
-        await member.collect(b"token", hello)  # longer than GONE_S: one that collects stays
+        await member.exchange(
+            b"token", hello, numbered(1, b"")
+        )  # longer than GONE_S: one that collects stays
         assert told.named("client_disconnected") == []
         ((id,),) = told.named("client_connected")
         assert await told.until_named("client_disconnected") == [(id,)]
@@ -418,21 +415,6 @@ def test_no_client_connects_through_a_shut_gate(play: Play, gate: NetworkFilter)
     play(scenario)
 
 
-def test_a_later_collect_takes_over_from_one_whose_caller_gave_up(play: Play) -> None:
-    async def scenario(transport_factory: Any) -> None:
-        member, told = alone(transport_factory)
-        hello = encode_greeting(transport_factory.greeting(0, 0))
-        first = asyncio.create_task(member.collect(b"token", hello))
-        ((id,),) = await told.until_named("client_connected")
-        second = asyncio.create_task(member.collect(b"token", hello))
-        assert decode_reply(await first).frames == b""
-        member.respond(id, 3, (1, b"one"))
-        member.respond(id, 3, (1, b"two"))
-        assert decode_reply(await second).frames == frames_of(b"one", b"two", incarnation=0)
-
-    play(scenario)
-
-
 def test_answers_count_as_buffered_until_the_client_asks_for_more(play: Play) -> None:
     async def scenario(transport_factory: Any) -> None:
         member, told = alone(transport_factory)
@@ -441,9 +423,9 @@ def test_answers_count_as_buffered_until_the_client_asks_for_more(play: Play) ->
         ((id,),) = told.named("client_connected")
         member.respond(id, 3, (1, bytes(1000)))
         assert member.buffered_bytes(id) > 1000
-        await member.collect(b"token", hello)
+        await member.exchange(b"token", hello, numbered(1, b""))
         assert member.buffered_bytes(id) > 1000
-        more = asyncio.create_task(member.collect(b"token", hello))
+        more = asyncio.create_task(member.exchange(b"token", hello, numbered(2, b"")))
         await asyncio.sleep(0)
         assert member.buffered_bytes(id) == 0
         more.cancel()
@@ -474,7 +456,7 @@ def test_a_tcp_member_serves_clients_of_both_kinds(play: Play) -> None:
         client.update_addresses({1: both.address})
         await told_client.until_named("connected")
         hello = encode_greeting(transport_factory.greeting(0, 0))
-        collecting = asyncio.create_task(clients.collect(b"token", hello))
+        collecting = asyncio.create_task(clients.exchange(b"token", hello, numbered(1, b"")))
         (by_tcp,), (by_calls,) = await told.until_named("client_connected", 2)
         both.respond(by_tcp, 3, (1, b"tcp"))
         both.respond(by_calls, 3, (1, b"calls"))

@@ -32,7 +32,6 @@ class Member:
         self.payloads: asyncio.Queue[bytes] = asyncio.Queue()
         self._failing, self._error, self._reply = failing, error, encode_reply(reply)
         self.exchange = self._method(self._exchange)
-        self.collect = self._method(lambda token, greeting: self._submit("listen"))
 
     def resolve(self, id: int) -> Member:
         self._fail_once("resolve")
@@ -62,11 +61,10 @@ class Member:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("duplex", [True, False])
 @pytest.mark.parametrize("failing", ["resolve", "hello", "listen", "push"])
 @pytest.mark.parametrize("error", ERRORS, ids=lambda error: type(error).__name__)
 def test_a_channel_reconnects_after_a_call_that_cannot_be_submitted(
-    error: Exception, failing: str, duplex: bool
+    error: Exception, failing: str
 ) -> None:
     support = load_support(SUPPORT)
     complaints: list[Any] = []
@@ -74,7 +72,7 @@ def test_a_channel_reconnects_after_a_call_that_cannot_be_submitted(
     async def scenario() -> None:
         asyncio.get_running_loop().set_exception_handler(lambda _, it: complaints.append(it))
         factory, told = support.TransportFactory(), support.Recorder()
-        member = Member(failing, error, Reply(factory.greeting(1, 1), "", b"", duplex))
+        member = Member(failing, error, Reply(factory.greeting(1, 1), "", b"", duplex=True))
         client = ActorClientTransport(
             factory.greeting(0, 0),
             told,

@@ -45,7 +45,7 @@ class Pair:
             member.update_addresses({1: ANYWHERE, 2: ANYWHERE})
 
     def handle(self, id: int) -> Any:
-        names = "deliver", "attend", "exchange", "collect"
+        names = "deliver", "attend", "exchange"
         return SimpleNamespace(**{it: self._method(getattr(self.members[id], it)) for it in names})
 
     def _method(self, method: Any) -> Any:

@@ -4,13 +4,11 @@ from random import Random
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from raycons.runtime.transport import actor_clients
 from raycons.runtime.transport.actor import ActorClientTransport
 from raycons.runtime.transport.actor_streams import OPEN
 from raycons.runtime.transport.fair_queue import CALL_BYTES, CALL_STREAMS
-from raycons.runtime.transport.handshake import decode_greeting
 
 from .test_actor import ANYWHERE, Play, alone
 from .test_actor_mailbox import Pair
@@ -89,25 +87,6 @@ def test_a_request_of_a_single_or_independent_client_takes_one_call(
         for _ in range(20):
             await process.echo()
         assert process.calls / clients == pytest.approx(20, abs=2)
-
-    play(scenario)
-
-
-def test_each_client_has_its_own_channel_to_an_older_member(
-    play: Play, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(
-        actor_clients, "decode_greeting", lambda it: replace(decode_greeting(it), multiplexed=False)
-    )
-
-    async def scenario(factory: Any) -> None:
-        process = Process(factory)
-        process.member.clients._greeting = factory.greeting(1, 5)
-        for _ in range(2):
-            process.add()
-            process.add()
-            await process.echo()
-        assert not any(handler.named("lost") for handler in process.clients.values())
 
     play(scenario)
 

@@ -92,7 +92,7 @@ class Handle:
     """An actor's handle whose calls run here."""
 
     def __init__(self, transport: ActorMemberTransport) -> None:
-        for name in ("deliver", "attend", "exchange", "collect"):
+        for name in ("deliver", "attend", "exchange"):
             setattr(self, name, self._Method(getattr(transport, name)))
 
     class _Method:

@@ -16,7 +16,6 @@ from raycons.errors import (
     ClusterHeld,
     ClusterNotFound,
     MembersMissing,
-    Unsupported,
 )
 from raycons.features.archive.core.format import Claim
 from raycons.features.archive.core.takeover import Disks, Fallback, Members
@@ -133,13 +132,6 @@ class RayHosts:
         if leader_status(statuses) is None or not any(map(_is_serving, statuses.values())):
             # Without their link, these disks would look like those of an earlier run.
             raise MembersMissing(f"the members of cluster {self._name!r} are not responding")
-        if old := [
-            id for id, said in statuses.items() if _is_serving(said) and "archive" not in said
-        ]:
-            raise Unsupported(
-                f"members {old} of cluster {self._name!r} run an earlier release, which cannot be "
-                "archived: upgrade them first"
-            )
         self._cluster_spec, self._uuids = cluster_spec, {cluster_spec.uuid}
         self.link = newest_link(statuses)
         return Disks(without_run(cluster_spec.uuid), self.link, is_whole=True)

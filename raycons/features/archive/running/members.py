@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from raycons.consensus.quorum import Index
-from raycons.errors import RayconsError, Unavailable, Unsupported
+from raycons.errors import RayconsError, Unavailable
 from raycons.features.archive.running.tasks import Tasks
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.member_actors import MemberActors
@@ -51,7 +51,7 @@ class ClusterSource:
     async def tail(self, after: Index, max_bytes: int) -> LogTail:
         """See Source."""
         said = await self.client.inspect(archive=ReadLog(after, max_bytes), timeout_s=READ_S)
-        return _converted(said, LogTail)
+        return msgspec.convert(said, LogTail)
 
     async def piece(self, copy: int, number: int) -> BackupChunk:
         """See Source: from a follower if there is one, because the leader has more to do.
@@ -85,7 +85,7 @@ class ClusterSource:
         said = await self.client.inspect(
             member, copy=(copy, number), history=True, timeout_s=READ_S
         )
-        piece = _converted(said, BackupChunk)
+        piece = msgspec.convert(said, BackupChunk)
         if not piece.records:
             raise Unavailable(f"member {member} restarted or was unreachable while being copied")
         return piece
@@ -139,10 +139,8 @@ class ClusterSource:
             said = await self.client.inspect(id, archive=report, timeout_s=ANSWER_S)
             if self.link is None or said.get("archive") == msgspec.to_builtins(self.link):
                 return True
-            # It is new, or was away. A member of an earlier release would die of the call.
-            if "archive" in await self.client.inspect(id, timeout_s=ANSWER_S):
-                await self.actors.look_up([id])
-                await self.actors.keep_link(id, self.link)
+            await self.actors.look_up([id])  # it is new, or was away
+            await self.actors.keep_link(id, self.link)
         return False
 
     async def _listen(self, id: PeerId) -> None:
@@ -156,14 +154,6 @@ class ClusterSource:
                 self._is_wanted.set()
             else:
                 await asyncio.sleep(PAUSE_S)
-
-
-def _converted[S](said: dict[str, Any], kind: type[S]) -> S:
-    try:
-        return msgspec.convert(said, kind)
-    except msgspec.ValidationError:
-        old = f"member {said.get('id')} runs an earlier release, which cannot be archived"
-        raise Unsupported(f"{old}: upgrade it") from None
 
 
 async def _set_within(event: asyncio.Event, seconds: float) -> None:

@@ -16,7 +16,7 @@ from raycons.runtime.transport.contract import PeerId
 
 Statuses = Mapping[PeerId, Mapping[str, Any]]
 
-FIELD = "gateways"  # of a member's status, with its order; older releases do not have it
+FIELD = "gateways"  # of a member's status, with its order
 
 
 class GatewayConfig(msgspec.Struct, frozen=True):
@@ -67,11 +67,11 @@ def newest_gateway_config(statuses: Statuses) -> GatewayConfig:
 
 
 def gateway_hosts(statuses: Statuses) -> dict[PeerId, GatewayHost]:
-    """The hosts of the members that serve, but for those of older releases."""
+    """The hosts of the members that serve."""
     return {
         id: GatewayHost(said["node_address"], said["node"])
         for id, said in sorted(statuses.items())
-        if said["state"] == "serving" and "node_address" in said
+        if said["state"] == "serving"
     }
 
 

@@ -271,9 +271,6 @@ def _check_support(group: _QuorumView) -> None:
     cluster_spec = group.actors.cluster_spec
     if cluster_spec.settings.protocol not in WITH_A_LOG:
         raise Unsupported(needs_log_error(cluster_spec.settings.protocol))
-    statuses = sorted(group.statuses.items())
-    if older := [id for id, said in statuses if said["state"] == "serving" and FIELD not in said]:
-        raise Unsupported(old_release_error(cluster_spec.name, f"replicas {older} run"))
 
 
 def needs_log_error(protocol: str) -> str:
@@ -281,12 +278,4 @@ def needs_log_error(protocol: str) -> str:
     return (
         f"etcd's protocol needs a total order of all changes, which {protocol} does not have: use "
         "a cluster with raft or multipaxos"
-    )
-
-
-def old_release_error(name: str, who_runs: str) -> str:
-    """The error for a cluster with processes of an earlier release."""
-    return (
-        f"cluster {name!r} cannot serve etcd's protocol: {who_runs} an earlier release of "
-        "raycons; install this one on all hosts, stop the cluster, and start it again"
     )

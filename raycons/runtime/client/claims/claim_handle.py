@@ -34,10 +34,6 @@ class ClaimRelease(msgspec.Struct, frozen=True):
         """The operation; `late` are the claims that may still arrive, see `Release`."""
         return Release(lease, self.numbers[0], settled, bool(late))
 
-    def fallback(self) -> Sequence[ClaimRelease]:
-        """What to send instead if the group's format lacks the operation."""
-        return ()
-
     def missing(self, result: Any) -> Container[int]:
         """The numbers of the claims that the operation is not known to have ended."""
         return () if isinstance(result, Revoked) and result.ended else {*self.numbers}

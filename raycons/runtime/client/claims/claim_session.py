@@ -318,11 +318,7 @@ class ClaimSession:
 
         def released(result: Any) -> None:
             in_doubt = may_be_done or isinstance(result, errors.OutcomeUnknown)
-            if isinstance(result, errors.Unsupported) and (fallback := release.fallback()):
-                for each in fallback:
-                    own = {number: thens[number] for number in each.numbers if number in thens}
-                    self._release(lease_claims, each, own, may_be_done)
-            elif is_transient(result) and not lease_claims.lease.ended:
+            if is_transient(result) and not lease_claims.lease.ended:
                 self._ports.call_later(
                     RETRY_S, partial(self._release, lease_claims, release, thens, in_doubt)
                 )

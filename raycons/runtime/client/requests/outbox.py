@@ -284,8 +284,7 @@ class Outbox:
     def _form_coordination(self) -> None:
         """Form calls from leases, claims and questions, or refuse them, once the version is known.
 
-        They have their own frames, because a member of the first release would refuse the whole
-        frame.
+        They have their own frames, so that a member that refuses them does not refuse plain writes.
         """
         pending_ops = self._pending_ops
         version = self._routing.version

@@ -12,7 +12,6 @@ from raycons.runtime.client.requests.calls import Call, ReadBatch
 from raycons.runtime.client.requests.wording import reworded
 from raycons.runtime.member.protocol import NO_LOG, RefusalCode, Refused
 from raycons.runtime.state_machines.kv.commands import Failed, FailureCode
-from raycons.runtime.state_machines.kv.formats import COORDINATION
 
 # Refusals after which another attempt may succeed.
 TRANSIENT = frozenset(
@@ -164,10 +163,9 @@ def unsupported_error(version: int) -> Exception:
             "CASPaxos has no log, and no locks, leases, watches or counters; nothing was done:"
             ' start a cluster with protocol="raft" or "multipaxos"'
         )
-    missing = "locks, leases, watches and counters" if version < COORDINATION else "this operation"
     return errors.Unsupported(
-        f"some members still run a release without {missing}; nothing was done: try again when"
-        " every member runs this one"
+        f"the cluster's log still has format {version}, which lacks this operation; nothing was"
+        " done: try again when every member is running"
     )
 
 

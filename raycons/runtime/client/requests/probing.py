@@ -129,10 +129,7 @@ class Prober:
         """`member` replied to a probe."""
         if message.request != self._request:
             return
-        try:
-            reply = _decode_reply(message.status)
-        except msgspec.DecodeError:
-            return  # an earlier release sends its status
+        reply = _decode_reply(message.status)
         self._replies[member] = now - self._sent_at, reply
         if self._routing.has_log:
             return

@@ -136,7 +136,7 @@ class ReplyHandler:
 
     def update_leader(self, member: PeerId, news: LeaderHint) -> None:
         """`member` reported the leader and the members' addresses."""
-        if news.max_frames:  # a member that is joining, or runs an older release, names no limit
+        if news.max_frames:  # a member that is joining names no limit
             self._outbox.spacing.limit = news.max_frames
         known = self._routing.addresses
         changed = self._routing.update_leader(member, news)

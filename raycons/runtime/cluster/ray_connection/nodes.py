@@ -58,7 +58,7 @@ async def excluded_nodes(selector: Selector | None) -> dict[str, str]:
     head = ray.remote(
         num_cpus=0, max_retries=0, resources={ON_HEAD: 0.001}, runtime_env=environment
     )
-    # Workers of an earlier release fail. Nothing is placed by this answer, only waited for.
+    # Workers without raycons fail. Nothing is placed by this answer, only waited for.
     with contextlib.suppress(ray.exceptions.RayError, TimeoutError):
         async with asyncio.timeout(HEAD_S):
             task: Any = head(_exclusions_on_head)

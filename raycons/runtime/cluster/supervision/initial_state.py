@@ -32,8 +32,7 @@ class InitialState(NamedTuple):
     has_older_object: bool = False
 
     def __reduce__(self) -> tuple[Any, ...]:
-        given = 4 if self.has_older_object else 3 if self.link else 2
-        return InitialState, self[:given]  # as earlier releases have it
+        return InitialState, self[: 4 if self.has_older_object else 3]  # 0.10.0 has three fields
 
 
 async def load_backup(actors: MemberActors, ids: Iterable[PeerId], seed: InitialState) -> None:

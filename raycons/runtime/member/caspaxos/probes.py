@@ -80,9 +80,7 @@ class Probes:
         probe = self._waiting.get(answer.number)
         if probe is None:
             return None
-        # An acceptor of an earlier release reports its register instead.
-        sync_us = int.from_bytes(answer.value) if answer.accepted == NO_BALLOT else 0
-        probe.syncs_s[sender] = sync_us / 1e6
+        probe.syncs_s[sender] = int.from_bytes(answer.value) / 1e6
         if not (quorums.prepares(probe.syncs_s.keys()) and quorums.chooses(probe.syncs_s.keys())):
             return None
         del self._waiting[answer.number]

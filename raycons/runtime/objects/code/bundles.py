@@ -30,8 +30,6 @@ from raycons.runtime.user_code.program import can_be_copied, own_packages, packa
 
 _MANIFEST = re.compile(rb"\n# Manifest (\d+)\n# Python [\d.]+\Z")
 _MAX_MARKS = 50
-# Members of 0.9.0 lack these modules.
-_NEWER_MODULES = (b"raycons.runtime.objects.names", b"raycons.runtime.user_code")
 
 
 class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -108,11 +106,6 @@ def manifest_of(bundle: bytes) -> Manifest:
     return msgspec.msgpack.decode(bundle[mark.start() - int(mark[1]) : mark.start()], type=Manifest)
 
 
-def needs_format_9(data: bytes) -> bool:
-    """Whether members of 0.9.0 cannot load a pickle."""
-    return any(module in data for module in _NEWER_MODULES)
-
-
 def is_program_class(kind: type) -> bool:
     """Whether members need the definition of a class."""
     return can_be_copied(kind.__module__) or needs_definition(kind)
@@ -151,8 +144,6 @@ class _CallerPickler(ValuePickler):
             self.imports.add(part.__module__)  # the members may have the package, too
             return NotImplemented
         self.imports |= imports
-        if not members.by_name and needs_format_9(bundle):
-            raise TypeError(f"members that run 0.9.0 cannot load the class {part.__name__}")
         is_apart = members.by_name and _has_namesake(part, members.keys)
         return classes._defined_apart if is_apart else classes._defined, (key_of(part), bundle)
 

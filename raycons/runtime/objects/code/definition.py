@@ -26,7 +26,7 @@ from raycons.runtime.objects.code.bundles import BundlePickler, Manifest, manife
 from raycons.runtime.objects.code.member_code import MemberCode, decimal_settings
 from raycons.runtime.objects.code.packages import files_digest
 from raycons.runtime.objects.images import ImagePickler, failing_part
-from raycons.runtime.objects.names import ValuePickler, find_function, name_of, unwrapping
+from raycons.runtime.objects.names import find_function, name_of, unwrapping
 from raycons.runtime.serialization.classes import (
     find_class,
     main_program_file,
@@ -125,15 +125,6 @@ class Definition:
             if not (self._copied and dependents):
                 return made
             copied += (*dependents,)
-
-    def for_released_members(self) -> Install:
-        """The operation as 0.9.0 would make it."""
-        with own_packages(target_packages()):
-            contents = _contents(self._kind, self._value, can_be_copied)
-            keys, file = checks.sendable(contents.kinds).keys, io.BytesIO()
-            ValuePickler(file, in_modules(can_be_copied), keys.get, by_name=False).dump(self._value)
-            code = BundlePickler().bundle(contents.kinds, {}, Manifest())
-        return Install(self.info, code, file.getvalue(), self._seed)
 
     def edits(self, bundles: Sequence[bytes], file: str) -> list[str]:
         """What this program has changed in the members' code, such as "Bank.withdraw was changed".

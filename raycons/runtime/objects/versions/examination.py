@@ -34,7 +34,7 @@ def describe_copy(
         info = replace(info, methods=(*info.methods, *sorted(moved)), queries=queries)
     head = info, tuple(table.by_key), notices, tuple(table.bundles) if asked.with_code else ()
     made = Description(*head, by_name, table.manifest.copied)
-    if not by_name:  # members of 0.9.0 know none of the following
+    if not by_name:  # format 8 has none of the following
         return made
     return replace(
         made,

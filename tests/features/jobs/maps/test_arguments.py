@@ -1,7 +1,6 @@
 """What `map` makes of its arguments."""
 
 import pickle
-import subprocess
 import sys
 import threading
 from functools import partial
@@ -18,7 +17,6 @@ from raycons.errors import BadArgument
 from raycons.features.jobs.maps.arguments import build_batch_spec, check_inputs, resource_options
 from raycons.features.jobs.maps.code.functions import load_function
 from raycons.features.jobs.maps.handle import ResultOptions
-from tests import releases
 from tests.features.jobs.map_batches.in_memory import memory_cluster
 
 
@@ -133,27 +131,3 @@ def test_concurrency_and_the_options_of_ray_must_agree() -> None:
         build_batch_spec("a", ray.remote(max_calls=2)(lambda n: n), None, 1, 0, concurrency=8)
     spec, _ = build_batch_spec("a", ray.remote(num_gpus=1)(lambda n: n), None, 1, 0, concurrency=8)
     assert pickle.loads(spec.options) == {"num_cpus": 1, "num_gpus": 1}
-
-
-@pytest.mark.usefixtures("processes")
-def test_a_worker_of_the_release_cannot_load_a_function_whose_options_it_would_ignore(
-    tmp_path: Path,
-) -> None:
-    options: list[dict[str, int]] = [{}, {"batch_size": 2}, {"concurrency": 2}, {"at_most": 2}]
-    stored = [build_batch_spec("a", abs, None, 1, 0, **each)[1] for each in options]
-    script = """
-import pickle, sys
-from raycons.batches.functions import load_function
-for data in pickle.load(sys.stdin.buffer):
-    try:
-        print(load_function(data))
-    except Exception as error:
-        print(error)
-"""
-    release = releases.check_out("c3eabead", tmp_path / "release")
-    printed = subprocess.check_output(
-        [sys.executable, "-c", script], cwd=release, input=pickle.dumps(stored)
-    )
-    plain, *refused = printed.decode().splitlines()
-    assert plain == repr(abs)
-    assert ["NeedsNewerRaycons" in each for each in refused] == [True] * 3

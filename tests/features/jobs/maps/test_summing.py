@@ -102,7 +102,7 @@ def test_a_scheduler_sums_its_pages_also_after_a_retry(monkeypatch: pytest.Monke
             while (found := await summary()).recorded < 2000 or found.basis == basis:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
             basis = found.basis
-            assert (await summing.count_results(records, selection)).summary.failing == (1,)
+            assert (await summing.count_results(records, selection)).summary.failed == 1
             (error,) = await first_errors(records, selection, 10)
             assert error.number == 1500
             assert await retry_failures(BatchCatalog(client), records, selection) == 1
@@ -153,5 +153,5 @@ def test_each_page_is_either_summed_once_or_left_to_the_reader(rounds: list[set[
             finished |= pages
             summary = summary.adding({n: DoneBitmap(1, 1) for n in finished if is_left(n)})
             summed = [page for page in range(21) if not is_left(page)]
-            assert [*summary.failing] == summed and summary.recorded == len(summed)
+            assert summary.failed == summary.recorded == len(summed)
             assert {*summed} <= finished and len(summary.gaps) <= 3

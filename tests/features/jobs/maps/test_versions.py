@@ -78,11 +78,11 @@ def test_a_newer_program_replaces_coordinator_and_workers_on_a_host_with_an_olde
 ) -> None:
     old = sandbox.root / "old"
     shutil.copytree(releases.ROOT / "raycons", old / "raycons")
-    (old / "raycons" / "version.py").write_text('__version__ = "0.2.9"\n')
+    (old / "raycons" / "version.py").write_text('__version__ = "0.10"\n')  # sorts before 0.10.0
     releases.up_with(sandbox, old)
     new = raycons.__version__
 
-    assert run(sandbox, old, "before", "1") == ["0.2.9", "0.2.9"]
+    assert run(sandbox, old, "before", "1") == ["0.10", "0.10"]
     assert run(sandbox, releases.ROOT, "on an old host", "1") == [new, new]
 
     releases.install_present_code(sandbox)  # only the workers are old now, as if on another host

@@ -59,24 +59,24 @@ class _FunctionParts(msgspec.Struct, frozen=True, array_like=True):
     python: str = ""  # the version, whose bytecode is in `pickled`
     references: bytes = b""  # the ObjectRefs and actor handles in the function, pickled
     retry_on: bytes = b""  # pickled; see `serialize_function`
-    takes_lists: bool = False  # here, because programs of earlier releases drop `batch_size`
+    takes_lists: bool = False
     assignments: tuple[StoredAssignment, ...] = ()
     takes_several: bool = False  # each input is a tuple of arguments
 
 
 class NeedsNewerRaycons(NamedTuple):
-    """Wraps a function whose options earlier releases would ignore, so that they cannot load it."""
+    """Releases up to 0.10.0 stored some functions in this pair, or in one of its subclasses."""
 
     code: Any
     copied: dict[str, type]
 
 
 class NeedsAssignments(NeedsNewerRaycons):
-    """The same for a function with assignments, which the release of that class would ignore."""
+    """That of a function with assignments."""
 
 
 class NeedsSeveralArguments(NeedsNewerRaycons):
-    """The same for a function of several iterables."""
+    """That of a function of several iterables."""
 
 
 def serialize_function(
@@ -91,16 +91,13 @@ def serialize_function(
     `description` says how workers call it; None: with one input at a time, and no time limit.
     """
     has_lists = description is not None and description.batch_size > 0
-    is_new = description is not None and (description.concurrency > 1 or description.at_most_s > 0)
     contents = contents or ModuleContents()
     assigned = (*contents.assignments,)
     copied, references = _classes_and_references((code, retry_on, contents.values))
     paths = [os.path.abspath(path) for path in (*sys.path, "")]
     folders = [os.fsencode(path) for path in dict.fromkeys(paths) if is_user_file(path + os.sep)]
-    pair = NeedsNewerRaycons(code, copied) if has_lists or is_new else (code, copied)
-    pair = NeedsAssignments(*pair) if assigned else pair
     has_several = description is not None and bool(description.parameters)
-    pickled = dumps_by_value(NeedsSeveralArguments(*pair) if has_several else pair)
+    pickled = dumps_by_value((code, copied))
     modules = dict(stored_modules({**contents.imports, **dict(user_modules())}))
     lasting = _FunctionParts(folders, modules, pickled if copied else b"", assignments=assigned)
     program = sha256(_THIS_RUN + msgspec.msgpack.encode(lasting)).hexdigest()[:16]

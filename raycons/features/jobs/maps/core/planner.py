@@ -22,7 +22,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from random import Random
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from sortedcontainers import SortedDict
 
@@ -64,16 +64,9 @@ class Run(NamedTuple):
     guidance: Guidance | None = None  # None: each failure counts at once
     postponed: Mapping[int, int] = {}  # how often units have raised RetryAfter, by offset
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        # Releases before 0.4.0 lack the last two fields.
-        return Run, (*self,) if self.guidance or self.postponed else self[:-2]
-
 
 class RunReport(NamedTuple):
-    """What the worker of a run says at its end.
-
-    Coordinators before 0.3.0 do not check their workers' version, and load it without `streak`.
-    """
+    """What the worker of a run says at its end."""
 
     recorded: int  # the units of the page with a result, of this run and of others
     raised: int  # the units of this run that raised, and have attempts left
@@ -81,9 +74,6 @@ class RunReport(NamedTuple):
     took_s: float  # to run them, divided by the worker's concurrency
     overhead_s: float = 0.0  # to read their inputs, and to store their results
     streak: StreakReport | None = None  # if the run had guidance
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return RunReport, self[:-1] if self.streak is None else (*self,)
 
 
 class PagePlan(NamedTuple):

@@ -13,22 +13,20 @@ from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
 from raycons.features.jobs.maps.core.error_index import GroupSums, PageErrors
 
 MAX_GAPS = 64  # a reader sends a request for each
-MAX_FAILING = 200
 
 
 class PageSummary(msgspec.Struct, frozen=True):
     """Sums over the pages before `end`, apart from those in `gaps`.
 
     >>> summary = PageSummary().adding({0: DoneBitmap(0b111, 0b010), 3: DoneBitmap(0b11)})
-    >>> summary.recorded, summary.failed, summary.failing, summary.gaps, summary.end
-    (5, 1, (0,), ((1, 3),), 4)
+    >>> summary.recorded, summary.failed, summary.gaps, summary.end
+    (5, 1, ((1, 3),), 4)
     """
 
     end: int = 0
     gaps: tuple[tuple[int, int], ...] = ()  # the first page of each, and the one after its last
     recorded: int = 0  # units
     failed: int = 0
-    failing: tuple[int, ...] = ()  # the first summed pages with a failure, for earlier releases
     basis: bytes = b""  # a digest of what the sums depend on
     groups: GroupSums | None = None  # of the failures; earlier releases have stored none
 
@@ -47,13 +45,11 @@ class PageSummary(msgspec.Struct, frozen=True):
             if len(gaps) - replaced + len(parts) <= MAX_GAPS:
                 gaps[at : at + replaced] = parts
                 end, added[page] = max(end, page + 1), finished[page]
-        failing = sorted([*self.failing, *(page for page, each in added.items() if each.failed)])
         return PageSummary(
             end,
             tuple(gaps),
             self.recorded + sum(each.recorded.bit_count() for each in added.values()),
             self.failed + sum(each.failed.bit_count() for each in added.values()),
-            tuple(failing[:MAX_FAILING]),
             groups=(self.groups or GroupSums()).adding(
                 {page: each for page, each in (errors or {}).items() if page in added}
             ),

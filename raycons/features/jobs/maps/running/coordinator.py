@@ -143,10 +143,10 @@ class Coordinator:
 
 @cache
 def coordinator_class() -> type:
-    """The class for Ray, with methods that the coordinators of earlier releases lack.
+    """The class for Ray, which refuses to start on a host with an older version.
 
-    Ray pickles a local class as a whole. `Coordinator` cannot have the methods: earlier releases
-    would fail to load them by name, and here the handles of their coordinators would inherit them.
+    Ray pickles a local class as a whole. `Coordinator` cannot have the methods: 0.10.0 would fail
+    to load them by name.
     """
     check_version = version_check(accepts_newer=True)  # Ray also restarts it after an upgrade
 
@@ -160,9 +160,6 @@ def coordinator_class() -> type:
             import raycons
 
             return raycons.__version__
-
-        async def stores_deaths(self) -> None:
-            """Marks the actor's handle."""
 
         async def expect_work(self) -> None:
             """See `CoordinatorLoop.expect_work`."""
