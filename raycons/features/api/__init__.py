@@ -11,7 +11,6 @@ base                the state that all these methods share
 arguments           checks the arguments of `start`
 quorums             parses `quorums=`, and derives the number of members from it
 lifecycle           starts and stops a cluster with the parts of all features
-open_transactions   finishes database transactions before a cluster is destroyed
 supervisor          the supervisor's actor, and the services that features run in it
 metrics             the service that publishes queue lengths and job progress
 references          the pickled form of a handle

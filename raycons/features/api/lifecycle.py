@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import importlib
 import os
 import warnings
 from collections.abc import AsyncIterator, Collection
@@ -12,13 +13,12 @@ from typing import TYPE_CHECKING, Any
 
 from raycons.errors import ArchiveError, ClusterError, ClusterNotFound, RayconsError
 from raycons.features.api.handle import AsyncCluster, open_handles
-from raycons.features.api.open_transactions import finish_transactions
 from raycons.features.api.supervisor import Supervisor
 from raycons.features.archive import lifecycle as archives
 from raycons.features.archive.lifecycle import FINISH_S
 from raycons.features.archive.running.messages import Ending, StartRequest
 from raycons.features.archive.settings import ArchiveSettings
-from raycons.features.autostart import kill_programs
+from raycons.features.autostart import RESOLVER, kill_programs, running_programs
 from raycons.features.backups.restoring import restore_file
 from raycons.features.backups.saving import Progress
 from raycons.features.etcd.hosting.actor import stop_gateways
@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from raycons.runtime.objects.code.definition import Definition
 
 LOOK_S = 0.3  # between two questions to the supervisor, for a terminal
+LIMIT_S = 20.0  # more than `listing.left_open` needs, unless it cannot connect
 
 
 async def start_cluster(
@@ -227,3 +228,24 @@ async def _serve_etcd(name: str, wish: GatewayRequest, supervisor: Any, timeout_
         if wish is not None:
             what = "the supervisor died while updating the gateways; start the cluster again"
             raise ClusterError(f"{what}: {error}") from error
+
+
+async def finish_transactions(name: str, timeout_s: float) -> str:
+    """Finish what can be finished; returns a note on the transactions that remain open, or ""."""
+    if RESOLVER not in await call_in_thread(running_programs, name):
+        return ""  # the first transaction starts it
+    # Transactions are built on this package, and only the clusters that use them load them.
+    listing = importlib.import_module("raycons.features.transactions.listing")
+    try:
+        async with asyncio.timeout(min(timeout_s, LIMIT_S)):
+            left = [*map(listing.describe, await listing.left_open(name))]
+    except TimeoutError, RayconsError:  # a broken cluster must stop, too
+        return ""
+    if not left:
+        return ""
+    return (
+        f"cluster {name!r} was destroyed before every database had confirmed the end of these "
+        "transactions. If pg_prepared_xacts still lists a part, it holds its locks until you end "
+        "it with COMMIT PREPARED if the decision is commit, or with ROLLBACK PREPARED if it is "
+        "abort or none yet:\n  " + "\n  ".join(left)
+    )

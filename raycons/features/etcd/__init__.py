@@ -18,7 +18,6 @@ results          turns a transaction's results into its response
 watch            the Watch service
 hub              feeds all watches from one long poll of the leader
 range_index      finds the watched ranges that include a key
-range_counts     remembers how many keys follow a page
 events           encodes each change once
 leases           the Lease service
 locks            the Lock and Election services

@@ -11,7 +11,6 @@ from msgspec.structs import asdict, replace
 from raycons import errors
 from raycons.features.etcd import statuses
 from raycons.features.etcd.calls import first_completed
-from raycons.features.etcd.range_counts import RangeCounts
 from raycons.features.etcd.server.contract import Code, StatusError
 from raycons.features.kv.deferred import with_deleted_counts
 from raycons.features.kv.pages import LimitedRangePager, RangePager
@@ -52,6 +51,7 @@ _HURRY_S = 1.0
 _COUNTING_S = 600.0  # for the keys of a long deletion
 
 NOW = EtcdRange(b"\0", count_only=True)  # asks for nothing but the revision
+MAX_RANGES = 1000
 
 
 class CompactedError(Exception):
@@ -268,3 +268,30 @@ def _raise_if_failed(result: Any) -> Any:
     if isinstance(result, Failed):
         raise StatusError(statuses.status_of_failure(result))
     return result
+
+
+class RangeCounts:
+    """The counts of the ranges that were added last.
+
+    >>> counts = RangeCounts()
+    >>> counts.add(Range(b"a", b"b", revision=7), 500)
+    >>> counts.get(Range(b"a", b"b", limit=10), 7), counts.get(Range(b"a", b"b"), 8)
+    (500, None)
+
+    etcd answers each page with the number of keys in the whole range. The next page asks for what
+    the limit has left out, at the same revision, and that number cannot have changed. So only the
+    first page counts.
+    """
+
+    def __init__(self) -> None:
+        self._counts: dict[tuple[bytes, bytes | None, int], int] = {}
+
+    def add(self, rest: Range, count: int) -> None:
+        """`rest`, which names its revision, has so many keys."""
+        self._counts[rest.key, rest.end, rest.revision] = count
+        if len(self._counts) > MAX_RANGES:
+            del self._counts[next(iter(self._counts))]
+
+    def get(self, asked: Range, revision: int) -> int | None:
+        """The number of keys of a range at `revision`, if it is known."""
+        return self._counts.get((asked.key, asked.end, revision))

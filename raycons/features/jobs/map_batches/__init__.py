@@ -4,7 +4,6 @@ handle       the job for asyncio
 blocking     the same for blocking code
 arguments    checks the arguments of `map_batches`
 starting     prepares the output folder, and starts the batch
-counting     corrects the row counts from what a start finds in the output folder
 failures     lists the failed rows
 exporting    reads the results in the order of the inputs
 preview      `raycons.preview`, which can be imported without Arrow

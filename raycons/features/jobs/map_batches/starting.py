@@ -12,7 +12,15 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raycons.errors import BadArgument, FileChanged, FileDamaged, FileUnreachable, OutputUnreachable
+from raycons.errors import (
+    BadArgument,
+    FileChanged,
+    FileDamaged,
+    FileUnreachable,
+    JobDeleted,
+    OutputUnreachable,
+    RayconsError,
+)
 from raycons.features.jobs.input_files.file import File
 from raycons.features.jobs.input_files.listing import in_given_order, stored_patterns
 from raycons.features.jobs.input_files.tables.formats import format_of, list_tables
@@ -42,10 +50,10 @@ from raycons.features.jobs.map_batches.core.runs import (
     begin_run,
     describe_other_code,
 )
-from raycons.features.jobs.map_batches.counting import count_kept_rows, forget_discarded_rows
 from raycons.features.jobs.map_batches.output import map_in_threads, open_output
-from raycons.features.jobs.map_batches.running.last_step import LastStep, unit_ends
+from raycons.features.jobs.map_batches.running.last_step import LastStep, read_shards, unit_ends
 from raycons.features.jobs.map_batches.running.worker import ShardInput, WorkerOptions
+from raycons.features.jobs.maps.core.bitmaps import bitmaps_by_page
 from raycons.features.jobs.maps.failures import release_units, retry_failures
 from raycons.features.jobs.maps.opening import StartOptions, begin_storing_inputs
 from raycons.features.jobs.maps.provenance import NAMED, CodeVersion
@@ -314,3 +322,28 @@ def _rows_of(file: File) -> int | None:
     with suppress(FileChanged, FileDamaged, FileUnreachable):  # its worker will report it
         return count_rows(file) if file.size else 0
     return None
+
+
+async def forget_discarded_rows(client: AsyncClient, work: Work) -> None:
+    """Before a redo starts, delete the counts of the shards that have no file.
+
+    The counts give the progress, and decide about an early pause. The output does not depend on
+    them.
+    """
+    names = {*map(file_name, work.shards)} - work.kept.keys()
+    if not names or (found := await BatchCatalog(client).find(work.record.job)) is None:
+        return
+    records = BatchRecords(client, found[0])
+    with suppress(JobDeleted):  # the start then makes a new one
+        _, counted = await records.rows.all()
+        shards = await read_shards(records, bitmaps_by_page(counted))
+        await records.rows.delete([unit for unit in shards if file_name(shards[unit]) in names])
+
+
+async def count_kept_rows(records: BatchRecords, spec: BatchSpec, work: Work) -> None:
+    """After a start, tell a new cluster how many good rows each shard with failed rows has."""
+    with suppress(RayconsError):  # the job runs already, and its workers count them later
+        _, counted = await records.rows.all()
+        shards = await read_shards(records, (await records.selection(spec)).pages)
+        files = {unit: work.kept.get(file_name(shards[unit])) for unit in shards.keys() - counted}
+        await records.rows.put_initial({unit: each.done for unit, each in files.items() if each})

@@ -4,7 +4,6 @@ core                the entry point: events in, effects out
 pending             the unfinished operations
 calls               the requests that contain them
 outbox              forms calls, and sends their attempts
-spacing             delays frames if the group has too few slots for them
 attempts            tracks which call was sent to which member
 routing             selects the member, and backs off
 probing             measures the members' latency, to use the nearest one
@@ -12,7 +11,6 @@ follower_reads      reads that any member may answer
 query_retries       limits the attempts of a query that runs the user's code
 replies             handles the members' messages
 outcome             selects the error of a failed operation
-wording             rewords the state machine's error messages
 receivers           passes an outcome to its caller
 direct_calls        calls whose first attempt the calling thread sends
 session             the numbers that deduplicate commands

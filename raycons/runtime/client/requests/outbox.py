@@ -26,9 +26,8 @@ from raycons.runtime.client.requests.follower_reads import (
 from raycons.runtime.client.requests.pending import PendingOperations
 from raycons.runtime.client.requests.routing import NO_MEMBER, Router
 from raycons.runtime.client.requests.session_keeper import SessionKeeper
-from raycons.runtime.client.requests.spacing import FrameSpacing
 from raycons.runtime.client.settings import ClientSettings
-from raycons.runtime.member.protocol import ReadLevel
+from raycons.runtime.member.protocol import ReadLevel, spaced_until
 from raycons.runtime.state_machines.kv.formats import ALL_OPERATIONS
 from raycons.runtime.transport.contract import Address, PeerId
 
@@ -362,3 +361,24 @@ class Outbox:
             errors = [*map(query_retries.unanswered_error, call.operations)]
             self._pending_ops.finish_all(call.operations, errors)
         return False
+
+
+class FrameSpacing:
+    """The frames in flight, and when the next one may leave.
+
+    Each frame takes a slot of MultiPaxos' window. With `limit` frames in flight, the next one waits
+    for that fraction of their latency, and takes all the writes that arrive in between. A full
+    frame leaves at once. It does not restart the wait, or a stream of them would hold up lease
+    renewals and reads.
+    """
+
+    def __init__(self) -> None:
+        self.limit = 0  # 0: none
+        self.sent_at: dict[CommandBatch, float] = {}  # of the unfinished frames, the oldest first
+        self.emptied_at = -math.inf  # when the queues were last emptied into frames
+
+    def next_frame_at(self) -> float:
+        """The earliest time for a frame that is not full."""
+        if not 0 < self.limit <= len(self.sent_at):
+            return -math.inf
+        return spaced_until(next(iter(self.sent_at.values())), self.emptied_at, self.limit)

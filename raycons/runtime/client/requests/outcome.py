@@ -5,11 +5,11 @@ attempt that was sent may have had one, or may still have one. So a single attem
 makes the outcome of the operation unknown, regardless of the answers to later attempts.
 """
 
+import re
 from collections.abc import Mapping
 
 from raycons import errors
 from raycons.runtime.client.requests.calls import Call, ReadBatch
-from raycons.runtime.client.requests.wording import reworded
 from raycons.runtime.member.protocol import NO_LOG, RefusalCode, Refused
 from raycons.runtime.state_machines.kv.commands import Failed, FailureCode
 
@@ -30,6 +30,22 @@ _RULES: dict[int, type[errors.RayconsError]] = {
     RefusalCode.NO_SUCH_MEMBER: errors.NoSuchMember,
     RefusalCode.LAST_VOTER: errors.LastVoter,
     RefusalCode.NO_ROOM: errors.NoRoom,
+}
+_ENDINGS = {
+    r"holds no number of at most (\d+) digits, or would not; nothing was added": (
+        r"is not an integer, or the sum would exceed \1 digits; nothing was added"
+    ),
+    r"would pass the (\d+) that are allowed; nothing was added: go on under another key, or put a "
+    r"shorter value first": (
+        r"would exceed the limit of \1; nothing was appended: use another key, or shorten the value"
+    ),
+    r"and its answer has room for (\d+); nothing was done: read fewer keys in it, and the others "
+    r"by themselves": (
+        r"but the limit is \1; nothing was done: read some of the keys outside the transaction"
+    ),
+    r", as long as anybody holds it or waits for it": (
+        r"; the capacity can't change while there are holders or waiters"
+    ),
 }
 
 
@@ -210,3 +226,15 @@ def failure_to_exception(failure: Failed) -> Exception:
 
 def _code_name(code: int) -> str:
     return RefusalCode(code).name if code in set(RefusalCode) else f"code {code}"
+
+
+def reworded(message: str) -> str:
+    """Return the text that users see for a failure's stored message.
+
+    The replicas store the message of a failure, so a released one can never change (see `Failed`).
+    The client rewords it instead. Each pattern is anchored at the end, so it cannot match within a
+    key.
+    """
+    for stored, shown in _ENDINGS.items():
+        message = re.sub(stored + "$", shown, message)
+    return message

@@ -12,8 +12,8 @@ from random import Random
 from typing import Any, NamedTuple
 
 from raycons.features.jobs.input_files.file import File
+from raycons.features.jobs.input_files.tables.reading import read_span
 from raycons.features.jobs.input_files.tables.shards import BadRow, RowCount, Rows, Shard
-from raycons.features.jobs.input_files.tables.spans import read_span
 from raycons.features.jobs.map_batches.core.call_records import EncodedRows
 from raycons.features.jobs.map_batches.core.contract import Input
 from raycons.features.jobs.map_batches.core.cutting import Cutter

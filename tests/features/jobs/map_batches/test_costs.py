@@ -16,7 +16,7 @@ import pytest
 
 from raycons import BadArgument, File
 from raycons.features.jobs.input_files import buckets, ranges
-from raycons.features.jobs.input_files.tables import column_chunks, reading, text
+from raycons.features.jobs.input_files.tables import parquet, reading, text
 from raycons.features.jobs.input_files.tables.line_index import line_index
 from raycons.features.jobs.input_files.tables.parquet import Bookmark
 from raycons.features.jobs.input_files.tables.shards import ReadPlan, Rows, Shard
@@ -75,7 +75,7 @@ def test_only_the_selected_columns_are_downloaded(
 def test_neighboring_columns_share_a_request_and_a_long_footer_is_read_once(
     tmp_path: Path, requests: list[int], monkeypatch: pytest.MonkeyPatch, prefetched: int, most: int
 ) -> None:
-    monkeypatch.setattr(column_chunks, "PREFETCH_BYTES", prefetched)
+    monkeypatch.setattr(parquet, "PREFETCH_BYTES", prefetched)
     table = pa.table({f"c{at}": [[at + row] for row in range(200)] for at in range(400)})
     pq.write_table(table, path := tmp_path / "a.parquet")
     assert read_from_bucket(path, 3, table.column_names) == table

@@ -12,10 +12,7 @@ options    the argument `read_options`
 shards     the reading plan, a file's shards, and the rows that a reader yields
 reading    makes the plan, and reads a shard of any format
 resampling updates the plan's types when text files change
-spans      reads shards that begin at an arbitrary row
 parquet    reads a range of rows from a Parquet file
-column_chunks  prefetches the selected columns of a Parquet file in a bucket
-pandas_index  the named index that pandas keeps in a Parquet file's metadata
 columns    which columns are read, and the types of those in text files
 text       decompresses and decodes a file, and cuts it into lines
 records    reads a range of records from a text file, and finds the bad ones

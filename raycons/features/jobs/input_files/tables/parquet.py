@@ -3,22 +3,23 @@
 import bisect
 import itertools
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import IO, NamedTuple
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from raycons.features.jobs.input_files.file import File, open_with
-from raycons.features.jobs.input_files.ranges import RangeReader
-from raycons.features.jobs.input_files.tables.column_chunks import ChunkPrefetcher
+from raycons.features.jobs.input_files.file import File, open_with, reader_of
+from raycons.features.jobs.input_files.ranges import ByteRange, RangeReader
 from raycons.features.jobs.input_files.tables.columns import columns_to_read
-from raycons.features.jobs.input_files.tables.pandas_index import named_ranges, with_ranges
 from raycons.features.jobs.input_files.tables.shards import Location, ReadPlan, Rows, Shard
 
 _PIECE_BYTES = 8 << 20
 _MAX_PIECE_ROWS = 8192  # the sizes in the footer are far too small where values repeat
 # Without a buffer for each column, pyarrow loads a whole row group.
 _MAX_BUFFER_BYTES, _ALL_BUFFERS_BYTES = 1 << 20, 64 << 20
+PREFETCH_BYTES = 16 << 20
 
 
 class _Place(NamedTuple):
@@ -159,3 +160,57 @@ def _boundary(starts: Sequence[int], number: int, total: int) -> int:
     after = bisect.bisect_left(starts, even)
     nearest = min(starts[max(after - 1, 0) : after + 1], key=lambda start: abs(start - even))
     return nearest if abs(nearest - even) < rows // (2 * total) else even
+
+
+class ChunkPrefetcher:
+    """For one stream, which reads the row groups before `end` in ascending order.
+
+    Arrow's own `pre_buffer` holds whole row groups of any size, and reads a Python stream serially.
+    """
+
+    def __init__(
+        self, stream: IO[bytes], footer: pq.FileMetaData, columns: Sequence[str] | None, end: int
+    ) -> None:
+        self._reader, self._footer, self._end = reader_of(stream), footer, end
+        self._prefixes = ("",) if columns is None else (*(f"{name}." for name in columns),)
+        self._next = 0  # the first group that was not prefetched
+
+    def advance(self, group: int) -> None:
+        """Prefetch this group, and the next ones that fit. Of a large group, the small chunks."""
+        if group < self._next or not isinstance(self._reader, RangeReader):
+            return
+        ranges, room = [], PREFETCH_BYTES
+        for number in range(group, self._end):
+            chunks = sorted(self._chunks(number), key=lambda each: each[1])
+            if number > group and sum(size for _, size in chunks) > room:
+                break
+            for offset, size in chunks:
+                if (room := room - size) >= 0:
+                    ranges.append((offset, size))
+            self._next = number + 1
+        self._reader.prefetch(ranges)
+
+    def _chunks(self, number: int) -> Iterator[ByteRange]:
+        group = self._footer.row_group(number)
+        for chunk in map(group.column, range(group.num_columns)):
+            if f"{chunk.path_in_schema}.".startswith(self._prefixes):
+                offset = chunk.dictionary_page_offset or chunk.data_page_offset
+                yield offset, chunk.total_compressed_size
+
+
+def named_ranges(schema: pa.Schema, rows: int) -> dict[str, range]:
+    """Return the index of a file with this schema and so many rows, by name, if it is a range."""
+    with suppress(KeyError, TypeError, ValueError):  # another index, or another writer
+        (index,) = schema.pandas_metadata["index_columns"]
+        name, values = index["name"], range(index["start"], index["stop"], index["step"])
+        # A tool that drops rows may keep the metadata. pandas then ignores it, too.
+        if name is not None and str(name) not in schema.names and len(values) == rows:
+            return {str(name): values}
+    return {}
+
+
+def with_ranges(table: pa.Table, ranges: dict[str, range], first: int) -> pa.Table:
+    """Append the index to a table that begins at row `first` of its file."""
+    for name, values in ranges.items():
+        table = table.append_column(name, [values[first] + values.step * np.arange(len(table))])
+    return table

@@ -17,6 +17,5 @@ outcomes             what a unit returned or raised, as bytes
 indexing             assigns failures to error groups, including those stored by earlier releases
 selection            the units that a list of inputs selects
 leased_keys          shows which programs are supplying inputs or waiting for results
-result_feed          reads results in the order in which workers store them
 plans                stores attempts, deaths and runs for the next scheduler
 """

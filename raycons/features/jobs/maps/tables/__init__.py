@@ -2,7 +2,6 @@
 
 methods       `to_pandas`, `export` and `write_parquet`
 items         the pairs of `batch.items()`
-input_cache   caches the stored inputs for these pairs
 rows          reads the finished units
 building      builds a table from them, or its first rows for a notebook
 values        splits a value into fields that a file can hold

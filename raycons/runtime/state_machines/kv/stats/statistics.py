@@ -1,13 +1,18 @@
 """Answers the questions of `messages` from the present state."""
 
+from collections import defaultdict
+from collections.abc import Iterator
 from itertools import islice
+from operator import add, sub
+
+from msgspec.structs import astuple
+from sortedcontainers import SortedSet
 
 from raycons.runtime.state_machines.kv.attachments import Attachments
 from raycons.runtime.state_machines.kv.leases import LeaseTable
 from raycons.runtime.state_machines.kv.queues.messages import ItemState
 from raycons.runtime.state_machines.kv.queues.table import QueueTable
 from raycons.runtime.state_machines.kv.rate_limits.table import RateLimitTable
-from raycons.runtime.state_machines.kv.stats.index import QueueIndex
 from raycons.runtime.state_machines.kv.stats.messages import (
     MAX_ROWS,
     GetTtls,
@@ -19,12 +24,15 @@ from raycons.runtime.state_machines.kv.stats.messages import (
     ListHolders,
     ListLimits,
     ListQueues,
+    QueueFilter,
     QueueRow,
     QueuesListed,
     StatsQuestion,
     StatsReply,
     Ttls,
 )
+
+_EMPTY = ItemCounts()
 
 
 class Statistics:
@@ -134,3 +142,60 @@ class Statistics:
 
 def _bounded(limit: int) -> int:
     return min(max(limit, 0), MAX_ROWS)
+
+
+class QueueIndex:
+    """The queues that had items, or were paused, at the last `update`.
+
+    The index is in memory, and not replicated. The first question builds it. From then on, commands
+    note which queues they change, and the next question updates only these.
+    """
+
+    def __init__(self, queues: QueueTable) -> None:
+        self._queues = queues
+        self._clear()
+
+    def _clear(self) -> None:
+        self.counts: dict[bytes, ItemCounts] = {}
+        self.total = _EMPTY
+        self.oldest_ids: dict[bytes, int] = {}  # at the last question; only with free items
+        self._names: dict[QueueFilter, SortedSet[bytes]] = defaultdict(SortedSet)
+
+    def update(self) -> None:
+        """Take in the changes since the last call."""
+        changed = self._queues.take_changed()
+        if changed is None:
+            self._clear()
+            changed = {*self._queues.names(b"")}
+        for name in changed:
+            self._set(name, ItemCounts(*self._queues.counts(name)))
+
+    def names(self, start: bytes, only: QueueFilter) -> Iterator[bytes]:
+        """The names from `start` on, in order."""
+        if only is QueueFilter.START:
+            return iter([start])
+        names: Iterator[bytes] = self._names[only].irange(start)
+        return names
+
+    def last_name(self) -> bytes | None:
+        """The highest name, if there is a queue."""
+        return next(reversed(self._names[QueueFilter.ALL]), None)
+
+    def _set(self, name: bytes, counts: ItemCounts) -> None:
+        others = map(sub, astuple(self.total), astuple(self.counts.pop(name, _EMPTY)), strict=True)
+        self.total = ItemCounts(*map(add, others, astuple(counts), strict=True))
+        is_paused = self._queues.is_paused(name)
+        exists = is_paused or counts != _EMPTY
+        if not counts.free:
+            self.oldest_ids.pop(name, None)
+        if exists:
+            self.counts[name] = counts
+        for only, belongs in (
+            (QueueFilter.ALL, exists),
+            (QueueFilter.FAILED, counts.failed),
+            (QueueFilter.IDLE, counts.free and not counts.taken and not is_paused),
+        ):
+            if belongs:
+                self._names[only].add(name)
+            else:
+                self._names[only].discard(name)
