@@ -271,16 +271,16 @@ def _raise_if_failed(result: Any) -> Any:
 
 
 class RangeCounts:
-    """The counts of the ranges that were added last.
+    """The numbers of keys that limits have left out of the latest ranges.
+
+    etcd answers each page with the number of keys in the whole range. The next page asks for what
+    the limit has left out, at the same revision, and that number cannot have changed. So only the
+    first page counts.
 
     >>> counts = RangeCounts()
     >>> counts.add(Range(b"a", b"b", revision=7), 500)
     >>> counts.get(Range(b"a", b"b", limit=10), 7), counts.get(Range(b"a", b"b"), 8)
     (500, None)
-
-    etcd answers each page with the number of keys in the whole range. The next page asks for what
-    the limit has left out, at the same revision, and that number cannot have changed. So only the
-    first page counts.
     """
 
     def __init__(self) -> None:

@@ -364,7 +364,7 @@ class Outbox:
 
 
 class FrameSpacing:
-    """The frames in flight, and when the next one may leave.
+    """Spaces the frames if the group has too few slots for them (see `LeaderHint.max_frames`).
 
     Each frame takes a slot of MultiPaxos' window. With `limit` frames in flight, the next one waits
     for that fraction of their latency, and takes all the writes that arrive in between. A full

@@ -163,9 +163,10 @@ def _boundary(starts: Sequence[int], number: int, total: int) -> int:
 
 
 class ChunkPrefetcher:
-    """For one stream, which reads the row groups before `end` in ascending order.
+    """Prefetches the chunks of the selected columns from a file in a bucket.
 
-    Arrow's own `pre_buffer` holds whole row groups of any size, and reads a Python stream serially.
+    It serves one stream, which reads the row groups before `end` in ascending order. Arrow's own
+    `pre_buffer` holds whole row groups of any size, and reads a Python stream serially.
     """
 
     def __init__(

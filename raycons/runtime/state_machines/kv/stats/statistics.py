@@ -147,8 +147,9 @@ def _bounded(limit: int) -> int:
 class QueueIndex:
     """The queues that had items, or were paused, at the last `update`.
 
-    The index is in memory, and not replicated. The first question builds it. From then on, commands
-    note which queues they change, and the next question updates only these.
+    It has their sorted names and their totals, so that a page of them takes bounded work. The index
+    is in memory, and not replicated. The first question builds it. From then on, commands note
+    which queues they change, and the next question updates only these.
     """
 
     def __init__(self, queues: QueueTable) -> None:
