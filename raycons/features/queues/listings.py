@@ -11,6 +11,7 @@ from contextlib import aclosing
 from typing import Any, NamedTuple
 
 from raycons import errors
+from raycons.compatibility.constructors import former_class
 from raycons.features.queues.builder import HasItemId, item_id_of
 from raycons.runtime.client.calling_thread import in_calling_thread
 from raycons.runtime.client.names import decode_name
@@ -82,6 +83,9 @@ class FailedItem[V](_FailedItem[V]):
 
     def __repr__(self) -> str:
         return f"{super().__repr__()[:-1]}, error={self.error!r})"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return former_class("raycons.client.queues:SetAside"), (*self,), vars(self)
 
 
 SetAside = FailedItem  # the former name

@@ -83,7 +83,7 @@ class Member:
         """Receive messages of a client that does not use the member's port."""
         return await self._member_process.transports.clients.exchange(token, greeting, frames)
 
-    async def collect(self) -> None:
+    async def collect(self, token: bytes, greeting: bytes) -> None:
         """Clients of 0.10.0 look this method up, but never call it."""
 
     async def status(self) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from raycons.features.archive.core import format
 from raycons.features.archive.core.claims import Superseded, check_claim, read_claims, write_claim
 from raycons.features.archive.stores import folder
 from raycons.features.archive.stores.folder import Folder
-from raycons.features.once.handle import StepResultStore
+from raycons.features.once.handle import StepCall, StepResultStore
 from raycons.features.transactions.other_clusters import OtherCluster
 from raycons.features.transactions.records import TransactionRecords
 from raycons.features.transactions.registration import CoordinatorRegistration
@@ -139,15 +139,15 @@ Leave = Callable[[], None]  # called at the moment when something leaves the clu
 
 
 async def step_returns(client: AsyncClient, leave: Leave) -> None:
-    await StepResultStore(client).store("charge", step_returns, "paid", None, 0)
+    await StepResultStore(client).store("charge", StepCall(step_returns, {}), "paid", None, 0)
     leave()
 
 
 async def step_of_another_program_returns(client: AsyncClient, leave: Leave) -> None:
     client.has_archive = False  # as if that program had died before the archive confirmed
-    await StepResultStore(client).store("charge", step_returns, "paid", None, 0)
+    await StepResultStore(client).store("charge", StepCall(step_returns, {}), "paid", None, 0)
     client.has_archive = True
-    assert await StepResultStore(client).find("charge", step_returns) is not None
+    assert await StepResultStore(client).find("charge", StepCall(step_returns, {})) is not None
     leave()
 
 

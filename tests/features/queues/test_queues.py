@@ -63,12 +63,14 @@ def test_a_block_can_finish_its_items_itself() -> None:
             await item.done()
         with pytest.raises(KeyError, match="mine"):
             await give_back_and_fail(queue)
-        async with await queue.take_many(2) as items:
-            for item in items:
-                async with item:
-                    assert item.deliveries == (2 if item.value == b"2" else 1)
+        for expected in [(b"2", 2)], [(b"3", 1), (b"4", 1)]:  # an item that has failed comes alone
+            async with await queue.take_many(2) as items:
+                assert [(item.value, item.deliveries) for item in items] == expected
+                for item in items:
+                    async with item:
+                        pass
         length = await queue.length()
-        assert (length.free, length.taken) == (1, 0)
+        assert (length.free, length.taken) == (0, 0)
         await client.close()
 
     asyncio.run(take())
