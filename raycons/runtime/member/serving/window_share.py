@@ -6,7 +6,7 @@ latency, and the commands that arrive in between share one (`gathering`). Waitin
 instead would send them in bursts, and add up to a whole round trip.
 
 Commands of one session cannot share an entry. So each client gets a limit, too, and combines its
-writes by the same rule (`client.requests.spacing`).
+writes by the same rule (`client.requests.outbox`).
 """
 
 import math
