@@ -35,11 +35,9 @@ _HANDLES = frozenset(
     """.split()  # noqa: SIM905
 )
 
-_FORMER_NAMES = ("Batch", "FileBatch", "BatchCancelled", "BatchDeleted", "BatchPaused")
-
 # Members of handles that only other parts of raycons use.
 _INNER_MEMBERS = frozenset(
-    "__init__ charter check_open claim claim_one client give_up holder open passport".split()  # noqa: SIM905
+    "__init__ check_open claim claim_one client give_up holder open".split()  # noqa: SIM905
 )
 
 # The path before the name of a class in an inner module, in plain or in highlighted text.
@@ -53,10 +51,6 @@ def write(folder: Path) -> None:
     """Write the pages; the first is `index.html`."""
     for module in (raycons, raycons.aio, raycons.lab):  # they import names on first use
         exports = {name: getattr(module, name) for name in {*module.__all__, *module._MODULE_OF}}
-        for name, kind in [*exports.items()]:
-            if name.removeprefix("Async") in _FORMER_NAMES:
-                kind.__qualname__ = kind.__name__  # pickles use the former name, and so would pdoc
-                del exports[name]
         vars(module).update(exports, __all__=sorted(exports, key=_rank))
     vars(raycons.charts).update(Chart=raycons.charts.Chart)
     vars(raycons.trace).update(simulate=raycons.trace.simulate)

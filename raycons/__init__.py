@@ -46,7 +46,6 @@ The other names, by feature:
                      Roles
     Paxos:           synod, Synod, Proposer, Acceptor, AcceptorStatus, Learner, QuorumSystem,
                      Majority, Flexible, Grid, Weighted
-    former names:    Batch, FileBatch
 
 All exceptions are exported here, too, and `raycons.errors` explains them. `raycons.aio` is the same
 interface for asyncio, and `raycons.trace` draws what members do.
@@ -58,9 +57,7 @@ from typing import TYPE_CHECKING, Any
 import raycons.runtime.exit_hooks
 import raycons.runtime.forks  # sees each fork from now on
 import raycons.runtime.serialization.iterators  # noqa: F401 - lets pickle store counters
-from raycons import errors
-from raycons.compatibility import importing
-from raycons.compatibility.moved import MOVED
+from raycons import errors, stored_names
 from raycons.errors import (
     ArchiveCorrupt,
     ArchiveError,
@@ -68,9 +65,6 @@ from raycons.errors import (
     BadArgument,
     BadHistory,
     BadValueType,
-    BatchCancelled,
-    BatchDeleted,
-    BatchPaused,
     ChangeInProgress,
     Closed,
     ClusterError,
@@ -131,7 +125,7 @@ from raycons.errors import (
 )
 from raycons.version import __version__
 
-importing.install()
+stored_names.install()
 
 if TYPE_CHECKING:
     from raycons import aio as aio
@@ -149,10 +143,10 @@ if TYPE_CHECKING:
     from raycons.features.etcd.settings import EtcdSettings
     from raycons.features.jobs.input_files.file import File
     from raycons.features.jobs.input_files.listing import Files, files
-    from raycons.features.jobs.map_batches.blocking import FileBatch, FileJob
+    from raycons.features.jobs.map_batches.blocking import FileJob
     from raycons.features.jobs.map_batches.core.format import FailedRow
     from raycons.features.jobs.map_batches.preview import preview
-    from raycons.features.jobs.maps.blocking import Batch, Job
+    from raycons.features.jobs.maps.blocking import Job
     from raycons.features.jobs.maps.core.durations import Durations
     from raycons.features.jobs.maps.errors import UnitError
     from raycons.features.jobs.maps.handle import FailedUnit
@@ -205,10 +199,6 @@ __all__ = [
     "BadArgument",
     "BadHistory",
     "BadValueType",
-    "Batch",
-    "BatchCancelled",
-    "BatchDeleted",
-    "BatchPaused",
     "Change",
     "ChangeInProgress",
     "Claimant",
@@ -243,7 +233,6 @@ __all__ = [
     "FailedUnit",
     "FakeClock",
     "File",
-    "FileBatch",
     "FileChanged",
     "FileDamaged",
     "FileJob",
@@ -395,8 +384,8 @@ _LATE = {
     "raycons.runtime.member.monitoring.report": ("ElectionWon", "RoleChange"),
     "raycons.features.jobs.maps.handle": ("FailedUnit",),
     "raycons.features.api.blocking": ("Cluster", "clusters", "connect", "restore", "start", "stop"),
-    "raycons.features.jobs.maps.blocking": ("Batch", "Job"),
-    "raycons.features.jobs.map_batches.blocking": ("FileBatch", "FileJob"),
+    "raycons.features.jobs.maps.blocking": ("Job",),
+    "raycons.features.jobs.map_batches.blocking": ("FileJob",),
     "raycons.features.jobs.map_batches.core.format": ("FailedRow",),
     "raycons.features.jobs.map_batches.preview": ("preview",),
     "raycons.features.jobs.input_files.file": ("File",),
@@ -435,6 +424,4 @@ def __getattr__(name: str) -> Any:
         return importlib.import_module(f"raycons.{name}")
     if name in _MODULE_OF:
         return getattr(importlib.import_module(_MODULE_OF[name]), name)
-    if name in MOVED:
-        return importing.resolve(name)
     raise AttributeError(f"module 'raycons' has no attribute {name!r}")

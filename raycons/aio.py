@@ -75,8 +75,8 @@ from raycons.runtime.store.host import absolute_root
 
 if TYPE_CHECKING:
     from raycons.features.jobs.input_files.listing import Compare, Files, Source
-    from raycons.features.jobs.map_batches.handle import AsyncFileBatch, AsyncFileJob
-    from raycons.features.jobs.maps.handle import AsyncBatch, AsyncJob
+    from raycons.features.jobs.map_batches.handle import AsyncFileJob
+    from raycons.features.jobs.maps.handle import AsyncJob
     from raycons.features.jobs.maps.running.checkpoints import AsyncUnit
     from raycons.features.transactions.transaction import AsyncTransaction as AsyncTransaction  # noqa: PLC0414
 
@@ -84,10 +84,8 @@ if TYPE_CHECKING:
 # `AsyncTransaction` needs psycopg, which `from raycons.aio import *` must not.
 __all__ = [
     "AsyncAcceptor",
-    "AsyncBatch",
     "AsyncCluster",
     "AsyncElection",
-    "AsyncFileBatch",
     "AsyncFileJob",
     "AsyncItem",
     "AsyncItems",
@@ -123,8 +121,6 @@ __all__ = [
 
 # These names are imported at their first use, since only some programs need their modules.
 _MODULE_OF = {
-    "AsyncBatch": "raycons.features.jobs.maps.handle",
-    "AsyncFileBatch": "raycons.features.jobs.map_batches.handle",
     "AsyncJob": "raycons.features.jobs.maps.handle",
     "AsyncFileJob": "raycons.features.jobs.map_batches.handle",
     "AsyncUnit": "raycons.features.jobs.maps.running.checkpoints",

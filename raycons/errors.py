@@ -16,10 +16,9 @@ import functools
 import math
 import queue
 from contextlib import suppress
+from operator import methodcaller
 from typing import Any, Self, cast
 
-from raycons.compatibility.classes import Relocated
-from raycons.compatibility.constructors import LateConstructor, former_class
 from raycons.util.formatting import brief, shortened
 from raycons.util.numeric import real_number
 
@@ -48,8 +47,8 @@ def _with_timeout(kind: type[RayconsError]) -> type[RayconsError]:
         return kind
 
     def reduce(self: RayconsError) -> tuple[Any, ...]:
-        # Earlier releases have no `timed_out`, and read a plain error of this kind.
-        return LateConstructor(getattr, kind, "timed_out", kind), self.args, vars(self)
+        # This class has no name of its own, and cloudpickle would copy a bound class method.
+        return methodcaller("timed_out", *self.args), (kind,), vars(self)
 
     named = {"__module__": kind.__module__, "__doc__": kind.__doc__, "__reduce__": reduce}
     return type(kind.__name__, (kind, TimeoutError), named)
@@ -243,28 +242,16 @@ class BadValueType(BadArgument, TypeError):
     """The handle's codec cannot encode a value; without a codec, values must be bytes."""
 
 
-class JobCancelled(BadArgument, metaclass=Relocated):
+class JobCancelled(BadArgument):
     """The job was cancelled, so no more results will arrive. Call `retry` to resume it."""
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        return former_class("raycons.batches.description:Cancelled"), self.args, vars(self)
 
-
-class JobPaused(BadArgument, metaclass=Relocated):
+class JobPaused(BadArgument):
     """The job is paused until you rerun `map` or call `retry`; see the message and the cause."""
 
 
-class JobDeleted(BadArgument, metaclass=Relocated):
+class JobDeleted(BadArgument):
     """The job and its results were deleted."""
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return former_class("raycons.batches.description:Deleted"), self.args, vars(self)
-
-
-# The former names.
-BatchCancelled = JobCancelled
-BatchDeleted = JobDeleted
-BatchPaused = JobPaused
 
 
 class BadHistory(BadArgument):

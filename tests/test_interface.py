@@ -1,4 +1,4 @@
-"""The public names: what `raycons` exports, former names, and the errors of timeouts."""
+"""The public names: what `raycons` exports, and the errors of timeouts."""
 
 import copy
 import inspect
@@ -15,7 +15,6 @@ import raycons
 from raycons import aio, errors
 from raycons.features.jobs.maps.arguments import build_batch_spec
 from raycons.features.jobs.maps.core.planner import NEVER
-from raycons.features.queues import SetAside
 from raycons.features.queues.builder import QueueOperationBuilder
 from raycons.runtime.serialization.codecs import plain
 
@@ -32,7 +31,7 @@ def test_every_exception_is_exported() -> None:
 def test_every_export_exists_and_each_twin_has_its_blocking_form() -> None:
     assert all(hasattr(raycons, name) for name in raycons.__all__)
     for name in aio.__all__:
-        assert getattr(aio, name).__name__ == name.replace("Batch", "Job")
+        assert getattr(aio, name).__name__ == name
         assert name.removeprefix("Async") in raycons.__all__
 
 
@@ -55,34 +54,10 @@ def test_the_types_that_a_handle_returns_are_exported(handle: str) -> None:
     assert set(re.findall(r"\w+", " ".join(results))) & ours <= {*raycons.__all__, "Transaction"}
 
 
-def test_former_names_work() -> None:
-    assert (raycons.Batch, raycons.FileBatch) == (raycons.Job, raycons.FileJob)
-    assert (aio.AsyncBatch, aio.AsyncFileBatch) == (aio.AsyncJob, aio.AsyncFileJob)
-    for cluster in (raycons.Cluster, aio.AsyncCluster):
-        assert (cluster.batch, cluster.batches) == (cluster.job, cluster.jobs)
-    assert aio.AsyncBatch.forget is aio.AsyncBatch.delete
-    assert aio.AsyncOnce.forget is aio.AsyncOnce.delete
-    assert aio.AsyncQueue.aside is aio.AsyncQueue.failed
-    assert SetAside is raycons.FailedItem
-    length = raycons.Length("a", 1, 2, aside=3)
-    assert (length.failed, length.aside, length._asdict()["aside"]) == (3, 3, 3)
+def test_a_length_is_a_tuple_of_its_counts() -> None:
+    length = raycons.Length("a", 1, 2, failed=3)
+    assert length._asdict() == {"name": "a", "free": 1, "taken": 2, "failed": 3}
     assert repr(length) == "Length(name='a', free=1, taken=2, failed=3)"
-
-
-@pytest.mark.parametrize("state", ["Cancelled", "Deleted", "Paused"])
-def test_the_former_name_catches_the_error_of_a_job(state: str) -> None:
-    with pytest.raises(getattr(raycons, f"Batch{state}")) as caught:
-        raise getattr(raycons, f"Job{state}")("why")
-    assert traceback.format_exception_only(caught.value) == [f"raycons.errors.Job{state}: why\n"]
-
-
-def test_renamed_classes_are_pickled_with_their_former_names() -> None:
-    item = raycons.FailedItem("a", 2)
-    item.error = "KeyError"
-    for value in (item, raycons.JobCancelled("a"), raycons.JobDeleted("a"), raycons.JobPaused("a")):
-        pickled = pickle.dumps(value)
-        assert type(value).__name__.encode() not in pickled
-        assert repr(pickle.loads(pickled)) == repr(copy.copy(value)) == repr(value)
 
 
 @pytest.mark.parametrize("name", KINDS)
@@ -94,14 +69,6 @@ def test_an_error_of_a_timeout_keeps_its_name_and_is_a_timeout_error(name: str) 
         assert isinstance(each, kind)
         assert isinstance(each, TimeoutError)
         assert traceback.format_exception_only(each) == [f"raycons.errors.{name}: too late\n"]
-
-
-def test_an_earlier_release_reads_the_error_of_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    pickled = pickle.dumps(errors.OutcomeUnknown.timed_out("too late"))
-    assert b"compatibility" not in pickled
-    monkeypatch.delattr(errors.RayconsError, "timed_out")
-    error = pickle.loads(pickled)
-    assert (type(error), str(error)) == (errors.OutcomeUnknown, "too late")
 
 
 def test_an_empty_queue_is_a_timeout() -> None:

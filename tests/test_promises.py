@@ -86,7 +86,7 @@ def test_a_map_goes_on_after_its_program_a_worker_the_leader_and_ray_are_killed(
             begun = len(dict(runs(sandbox.root)))
 
             def done() -> int:
-                count = console.json("batch", "squares")["done"]
+                count = console.json("job", "squares")["done"]
                 return count if count > begun else 0
 
             return eventually(done, within_s=TIMEOUT_S, what=f"the map goes on after {after}")

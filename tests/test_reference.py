@@ -20,19 +20,15 @@ def test_the_reference_is_built(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stderr
     page = (tmp_path / "raycons.html").read_text()
     missing = {name for name in raycons.__all__ if f'id="{name}"' not in page}
-    # Former names are omitted, and the two modules have pages of their own.
-    renamed = {"Batch", "FileBatch", "BatchCancelled", "BatchDeleted", "BatchPaused"}
-    assert missing <= {"__version__", *renamed, "errors", "trace"}
+    assert missing <= {"__version__", "errors", "trace"}  # the modules have pages of their own
     for member in ("Kv.put", "Cluster.map", "Lock.lost", "Job.delete", "Transaction.kv"):
         assert f'id="{member}"' in page
-    for former in ("Cluster.batch", "Job.forget", "Once.forget", "Queue.aside", "Length.aside"):
-        assert f'id="{former}"' not in page
     order = [page.index(f'id="{name}"') for name in ("start", "Job", "GiveUp", "Ticket", "Closed")]
     assert order == sorted(order)
     assert 'id="simulate"' in (tmp_path / "raycons" / "trace.html").read_text()
     assert 'id="Experiment.kill"' in (tmp_path / "raycons" / "lab.html").read_text()
     twins = (tmp_path / "raycons" / "aio.html").read_text()
     assert 'id="AsyncCluster.map"' in twins
-    assert not re.findall(r"raycons\.(?:client|cluster)[.a-z_]+[A-Z]\w+", page + twins)
+    assert not re.findall(r"raycons\.(?:features|runtime)[.a-z_]+[A-Z]\w+", page + twins)
     pages = {each.stem for each in (tmp_path / "raycons").iterdir()}
     assert pages == {"aio", "charts", "errors", "lab", "trace", "verify"}

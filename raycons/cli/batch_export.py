@@ -28,7 +28,7 @@ def export_batch(cluster: str | None, name: str, file: str, form: Format, *, wat
 
     Destination(file)  # so a wrong suffix shows without a cluster
     with connected(cluster) as found:
-        batch = found.batch(name, errors="return")
+        batch = found.job(name, errors="return")
         destination = export_file(file, batch._spec)
         if watch:
             destination.scratch().close()  # so a wrong path shows before the wait

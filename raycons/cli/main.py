@@ -36,6 +36,7 @@ COMMAND_HINTS = {
     "ls": "raycons clusters",
     "queues": "raycons queue",
     "jobs": "raycons job",
+    "batch": "raycons job",
     "batches": "raycons job",
     "map": "raycons job",
     "help": "raycons --help",
@@ -69,7 +70,6 @@ class LazyGroup(AliasGroup):
 
 @click.group(
     cls=LazyGroup,
-    aliases={"batch": "job"},  # the former name
     elsewhere=COMMAND_HINTS,
     context_settings={"help_option_names": ["-h", "--help"]},
 )

@@ -39,7 +39,6 @@ class QueueLengthJson(msgspec.Struct, frozen=True):
     delayed: int
     taken: int
     failed: int
-    aside: int  # the former name of `failed`
     paused: bool = False
     retries: int = 0  # see `QueueStats`
     retry_errors: tuple[ErrorGroup, ...] = ()
@@ -239,7 +238,7 @@ def _overview(cluster: Cluster) -> Overview:
         start = page.next
     queues = [
         QueueLengthJson(
-            *(q.name, q.free, q.delayed, q.taken, q.failed, q.failed, q.paused),
+            *(q.name, q.free, q.delayed, q.taken, q.failed, q.paused),
             *retries.get(q.name, (0, ())),
         )
         for q in lengths

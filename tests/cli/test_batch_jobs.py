@@ -140,7 +140,7 @@ def test_a_batch_that_is_not_detached_pauses_until_the_next_map(
     (said,) = program.last_words()
     assert "job 'tied' pauses" in said
     eventually(lambda: not psutil.pid_exists(worker))
-    assert running.json("batch", "tied")["trouble"] == NO_WAITER
+    assert running.json("job", "tied")["trouble"] == NO_WAITER
     begin("two", "tied", "attached").wait_for("unit of two two")
 
 

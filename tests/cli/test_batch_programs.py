@@ -92,7 +92,7 @@ def test_the_work_goes_on_without_its_program(running: Sandbox, tmp_path: Path, 
     eventually((tmp_path / "diary").exists)
     program.send_signal(end)
     assert program.communicate(timeout=TIMEOUT_S)[0] == ""
-    assert running.json("batch", f"orphan {end}", "--watch")["done"] == UNITS
+    assert running.json("job", f"orphan {end}", "--watch")["done"] == UNITS
 
     changed = COUNTED.replace("number * 2", "-1").replace("))]", '), if_changed="keep")]')
     printed, said = ended(begin(running, tmp_path / "job.py", changed, f"orphan {end}"))
@@ -122,7 +122,7 @@ def test_a_notebook_shows_the_progress_in_the_cell_that_waits(tmp_path: Path) ->
         "import time, raycons\ncluster = raycons.start('nb', replicas=1)",
         "batch = cluster.map('naps', time.sleep, [1.5] * 2, parallel=1)",
         "assert list(batch) == [None] * 2",
-        "cluster.batch('naps').watch().done",
+        "cluster.job('naps').watch().done",
     )
     path = tmp_path / "naps.ipynb"
     nbformat.write(nbformat.v4.new_notebook(cells=[*map(nbformat.v4.new_code_cell, cells)]), path)
@@ -186,9 +186,9 @@ def test_a_module_that_is_missing_after_a_restart_fails_no_unit(
     model.unlink()
     (tmp_path / "go").touch()
     sandbox.json("up", "--name", "prod")
-    eventually(lambda: "No module named 'model'" in sandbox.json("batch", "triples")["trouble"])
+    eventually(lambda: "No module named 'model'" in sandbox.json("job", "triples")["trouble"])
     model.write_text(MODEL)
-    shown = sandbox.json("batch", "triples", "--watch")
+    shown = sandbox.json("job", "triples", "--watch")
     assert (shown["done"], shown["failed"]) == (10, 0)
 
 
@@ -221,7 +221,7 @@ def test_a_batch_whose_files_ray_has_lost_waits_for_the_next_map(
     sandbox.json("down", "--name", "prod")
     (tmp_path / "go").touch()
     sandbox.json("up", "--name", "prod")
-    eventually(lambda: "working_dir" in sandbox.json("batch", "products")["trouble"])
+    eventually(lambda: "working_dir" in sandbox.json("job", "products")["trouble"])
     assert ended(begin(sandbox, tmp_path / "job.py", NEEDS_ITS_FILES))[0] == "0 3 6 9\n"
 
 
@@ -257,7 +257,7 @@ with contextlib.suppress(raycons.errors.NoRoom):
 while not diary.exists() or "disks of the cluster are full" not in batch.progress().trouble:
     time.sleep(0.1)
 assert batch.progress()[:2] == (0, 0)
-assert old.forget()
+assert old.delete()
 (disk / "other").unlink()
 assert [len(result) for result in batch] == [100_000] * 100
 """

@@ -410,7 +410,7 @@ def test_the_bench_of_maps_compares_them_with_plain_tasks(console: Console, size
     assert report["result_bytes"] == size
     assert report["ratio"]["median"] > 0
     assert report["read_back_s"]["median"] > 0
-    assert console.json("batch") == []
+    assert console.json("job") == []
 
 
 @pytest.mark.long
@@ -422,7 +422,7 @@ def test_the_bench_of_maps_compares_a_job_with_its_peer(
     ours, peer = console.json("bench", "map", *options)["contenders"]
     assert (ours["name"], ours["whole_ratio"]["median"]) == ("cluster.map", 1)
     assert 0 < peer["working_s"]["median"] <= peer["whole_s"]["median"]
-    assert console.json("batch") == []
+    assert console.json("job") == []
 
 
 def test_a_batch_is_shown_retried_cancelled_and_deleted(running: Sandbox, console: Console) -> None:
@@ -430,20 +430,20 @@ def test_a_batch_is_shown_retried_cancelled_and_deleted(running: Sandbox, consol
     subprocess.run(
         [sys.executable, "-c", program], env=running.environment, timeout=TIMEOUT_S, check=True
     )
-    shown = console.json("batch", "ints", "--watch", code=1)
+    shown = console.json("job", "ints", "--watch", code=1)
     assert [shown[name] for name in ("state", "done", "failed", "total")] == ["finished", 2, 1, 3]
-    assert console.json("batch") == [shown] == [console.json("batch", "ints")]
-    (failure,) = console.json("batch", "ints", "--failed")
+    assert console.json("job") == [shown] == [console.json("job", "ints")]
+    (failure,) = console.json("job", "ints", "--failed")
     assert (failure["number"], failure["input"]) == (1, r"'\x1b[2J'")
     assert failure["error"].startswith("ValueError: invalid literal")
-    assert b"Traceback" in console.run("batch", "ints", "--failed").stdout
-    assert console.json("batch", "ints", "--running") == []
-    assert console.json("batch", "ints", "--retry") == {"name": "ints", "retried": 1}
-    assert console.json("batch", "ints", "--cancel") == {"name": "ints", "cancelled": True}
+    assert b"Traceback" in console.run("job", "ints", "--failed").stdout
+    assert console.json("job", "ints", "--running") == []
+    assert console.json("job", "ints", "--retry") == {"name": "ints", "retried": 1}
+    assert console.json("job", "ints", "--cancel") == {"name": "ints", "cancelled": True}
     for wrong in (("--watch",), ("ints", "--retry", "--delete")):
-        assert console.run("batch", *wrong).returncode == 2
-    assert console.json("batch", "ints", "--delete") == {"name": "ints", "deleted": True}
-    assert b"there is no job 'ints'" in console.run("batch", "ints").stderr
+        assert console.run("job", *wrong).returncode == 2
+    assert console.json("job", "ints", "--delete") == {"name": "ints", "deleted": True}
+    assert b"there is no job 'ints'" in console.run("job", "ints").stderr
 
 
 def test_the_bench_of_queues_counts_each_item(console: Console) -> None:

@@ -73,29 +73,29 @@ def console(processes: None, folder: Path) -> Iterator[Console]:
 
 def test_units_are_paged_and_retried_by_group_or_number(console: Console) -> None:
     def numbers(*options: str) -> list[int]:
-        return [each["number"] for each in console.json("batch", "units", "--failed", *options)]
+        return [each["number"] for each in console.json("job", "units", "--failed", *options)]
 
-    common, rare = console.json("batch", "units", "--errors")
+    common, rare = console.json("job", "units", "--errors")
     assert (common["count"], rare["count"], rare["error"]) == (150, 1, "OSError: no disk")
-    assert rare["id"].encode() in console.run("batch", "units", "--errors").stdout
+    assert rare["id"].encode() in console.run("job", "units", "--errors").stdout
     assert numbers(f"--group={common['id']}", "--after=287", "--limit=2") == [289, 291]
-    assert console.json("batch", "units", "--retry", f"--group={rare['id']}")["retried"] == 1
-    assert console.json("batch", "units", "--retry", "--unit=1", "--unit=2")["retried"] == 1
-    assert b"no such failed units" in console.run("batch", "units", "--retry", "--unit=2").stdout
-    assert b"from 0 to 299" in console.run("batch", "units", "--retry", "--unit=300").stderr
-    console.run("batch", "units", "--watch")
+    assert console.json("job", "units", "--retry", f"--group={rare['id']}")["retried"] == 1
+    assert console.json("job", "units", "--retry", "--unit=1", "--unit=2")["retried"] == 1
+    assert b"no such failed units" in console.run("job", "units", "--retry", "--unit=2").stdout
+    assert b"from 0 to 299" in console.run("job", "units", "--retry", "--unit=300").stderr
+    console.run("job", "units", "--watch")
     assert numbers() == [*range(3, 300, 2)]
 
 
 def test_rows_are_paged_and_retried_by_group(console: Console) -> None:
-    common, rare = console.json("batch", "rows", "--errors")
-    listing = "batch", "rows", "--failed", f"--group={common['id']}"
+    common, rare = console.json("job", "rows", "--errors")
+    listing = "job", "rows", "--failed", f"--group={common['id']}"
     first, second = console.json(*listing, "--limit=2")
     rest = console.json(*listing, f"--after={first['file']}:{first['number']}")
     assert (len(rest), rest[0]) == (4, second)
-    assert console.json("batch", "rows", "--retry", f"--group={common['id']}")["retried"] == 5
-    console.run("batch", "rows", "--watch")
-    assert [each["id"] for each in console.json("batch", "rows", "--errors")] == [rare["id"]]
+    assert console.json("job", "rows", "--retry", f"--group={common['id']}")["retried"] == 5
+    console.run("job", "rows", "--watch")
+    assert [each["id"] for each in console.json("job", "rows", "--errors")] == [rare["id"]]
 
 
 def test_items_are_paged_and_retried_by_group(console: Console) -> None:
@@ -118,20 +118,20 @@ def test_a_batch_in_which_nothing_succeeds_says_why(
     console: Console, name: str, trouble: str
 ) -> None:
     def shown() -> Any:
-        found = console.json("batch", name)
+        found = console.json("job", name)
         return trouble in found["trouble"] and found
 
     found = eventually(shown)
     assert (found["state"], found["left_s"], found["failed"]) == ("waiting", None, 0)
     assert (found["retries"] > 0) == (name != "limited")
-    assert (b"retries in" in console.run("batch", name).stdout) == (name != "limited")
+    assert (b"retries in" in console.run("job", name).stdout) == (name != "limited")
 
 
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["batch", "a", "--group=1"], "--group needs --failed or --retry"),
-        (["batch", "a", "--failed", "--unit=0"], "--unit needs --retry"),
+        (["job", "a", "--group=1"], "--group needs --failed or --retry"),
+        (["job", "a", "--failed", "--unit=0"], "--unit needs --retry"),
         (["queue", "a", "--group=1"], "--group needs --failed, --retry or --discard"),
         (["queue", "--after-id=1"], "--after-id needs a listing"),
     ],

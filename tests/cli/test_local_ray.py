@@ -109,7 +109,7 @@ def test_the_ray_of_a_cluster_that_does_not_start_ends(empty: Sandbox) -> None:
 @pytest.mark.long
 def test_down_ends_an_empty_ray_also_where_it_finds_no_cluster(empty: Sandbox) -> None:
     subprocess.run(
-        [sys.executable, "-c", "from raycons.cli import localray; localray.start()"],
+        [sys.executable, "-c", "from raycons.cli import local_ray; local_ray.start()"],
         env=empty.environment,
         timeout=TIMEOUT_S,
         check=True,

@@ -219,11 +219,6 @@ def test_the_help_cuts_off_no_summary(capsys: pytest.CaptureFixture[str]) -> Non
         assert "...\n" not in capsys.readouterr().out.partition("Show this message")[2], words
 
 
-def test_batch_is_the_former_name_of_job(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main.run(["batch", "--help"]) == 0
-    assert "Usage: raycons job" in capsys.readouterr().out
-
-
 def test_every_command_gives_json() -> None:
     def leaves(command: click.Command) -> Iterator[click.Command]:
         if isinstance(command, click.Group):

@@ -97,7 +97,7 @@ def test_items_are_put_listed_worked_off_and_retried_from_the_shell(sandbox: San
         text = f"queue.every('0 0 1 1 *', 0); found = queue.ticket({good}).result()"
         assert program(sandbox, text) == "ok\n"
         overview = console.json("queue")
-        lengths = {"name": "jobs", "free": 0, "delayed": 1, "taken": 0, "failed": 1, "aside": 1}
+        lengths = {"name": "jobs", "free": 0, "delayed": 1, "taken": 0, "failed": 1}
         lengths["paused"] = False
         (retried,) = overview["queues"][0].pop("retry_errors") or [None]  # for a minute
         assert overview["queues"][0].pop("retries") == bool(retried)

@@ -129,7 +129,7 @@ def test_a_long_result_and_a_long_error_begin_with_a_whole_character(program: Pr
     euros = f"yes € | head -n {RESULT_BYTES} | tr -d '\\n'"
     run(program, f"read v; if [ $v = good ]; then {euros}; else ({euros}; echo) >&2; exit 1; fi")
     assert good.result() == "€" * (RESULT_BYTES // 3)
-    assert program.queue().aside()[0].error.startswith("exit code 1: €")
+    assert program.queue().failed()[0].error.startswith("exit code 1: €")
 
 
 @pytest.mark.usefixtures("processes")

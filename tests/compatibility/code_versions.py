@@ -8,10 +8,8 @@ from pathlib import Path
 from pkgutil import resolve_name
 from typing import Any
 
-try:
-    from raycons.runtime.user_code.fingerprint import fingerprint
-except ImportError:  # 0.9.0
-    from raycons.features.jobs.maps.code.fingerprint import fingerprint
+from raycons.runtime.user_code.fingerprint import fingerprint
+from tests.compatibility.interface import MODULES
 
 INTERFACE = Path(__file__).with_name("interface.txt")
 
@@ -23,7 +21,8 @@ def job_that_mentions(thing: Any) -> Any:
 def code_versions() -> dict[str, str]:
     """By the paths that programs import."""
     exports = {*re.findall(r"\b(raycons[\w.]*):([a-zA-Z]\w*)", INTERFACE.read_text())}
-    paths = {module for module, _ in exports} | {":".join(each) for each in exports}
+    paths = {*MODULES, *map(":".join, exports)}
+    paths |= {"raycons.features.kv", "raycons.runtime.member.actor"}  # see `released_names`
     things = {path: resolve_name(path) for path in paths}
     return {
         path: fingerprint(job_that_mentions(thing))

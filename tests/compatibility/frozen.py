@@ -33,6 +33,7 @@ import raycons
 DATA = Path("/tmp/raycons-samples/data")
 PLAIN = {"text": "café", "numbers": [1, 2.5, None]}
 UNITS, DONE = 10, 5  # of the job
+RELEASE = tuple(int(each) for each in raycons.__version__.split(".")[:2])
 
 
 class State(enum.Enum):
@@ -121,8 +122,10 @@ def fill(cluster: Any) -> None:
     queue.work(refuse, timeout=0)
     queue.put(Order(3))
 
-    actor = cluster.once("handle", ledger)
-    ray.get(actor.add.options(key="order 4").remote(Order(4)))
+    # The class would load in any Python, and could crash it, because 0.1.0 doesn't record its own.
+    if RELEASE > (0, 1):
+        actor = cluster.once("handle", ledger)
+        ray.get(actor.add.options(key="order 4").remote(Order(4)))
 
     job = squares(cluster)
     wait_until(lambda: job.progress().done == DONE)
@@ -131,6 +134,25 @@ def fill(cluster: Any) -> None:
 def write_disks(folder: Path) -> None:
     fill(cluster := raycons.start("sample"))
     cluster.backup(folder / "backup")
+    raycons.stop("sample")
+
+
+def write_single(folder: Path) -> None:
+    """One member, which is cheap to start. It also has a failed unit, and more kinds of handles."""
+    cluster = raycons.start("sample", replicas=1)
+    handles = {
+        "cluster": cluster,
+        "kv": cluster.kv(codec="json"),
+        "ticket": cluster.queue("letters").put("hello"),
+        "limiter": cluster.limiter("api", 600, per=60),
+    }
+    if RELEASE >= (0, 3):
+        handles |= {"queue": cluster.queue("letters"), "lock": cluster.lock("lock")}
+    cluster.kv(codec="cloudpickle").put("handles", handles)
+    refusals = cluster.map("refusals", ray.remote(num_cpus=0)(refuse), [Order(6)], errors="return")
+    cluster.kv(codec="cloudpickle").put("results", ([*refusals], refusals.failed()))
+    fill(cluster)
+    cluster.backup(folder / "single_backup")
     raycons.stop("sample")
 
 
@@ -191,22 +213,22 @@ def lab_tables(lab: Path) -> dict[str, Any]:
     return {name: json.loads(table.to_json()) for name, table in tables.items()}
 
 
-# The first release that can write each part. A part that is its own data root ends in "/".
+# The first release whose sample has each part. A part that is its own data root ends in "/".
 PARTS = {
-    "disks/": (0, 1),
-    "archive": (0, 2),
-    "lab": (0, 5),
+    "single/": (0, 1),
+    "disks/": (0, 10),
+    "archive": (0, 10),
+    "lab": (0, 10),
     "class/": (0, 10),
-    "class_crash/": (0, 9),
-    "class_archive": (0, 9),
+    "class_crash/": (0, 10),
+    "class_archive": (0, 10),
 }
 
 
 def freeze(samples: Path) -> None:
-    release = tuple(int(each) for each in raycons.__version__.split(".")[:2])
     shutil.rmtree(DATA, ignore_errors=True)
     (folder := DATA / "sample").mkdir(parents=True)
-    for part in (part for part, first in PARTS.items() if release >= first):
+    for part in (part for part, first in PARTS.items() if first <= RELEASE):
         home = (folder if part.endswith("/") else DATA) / part
         environment = os.environ | {"RAYCONS_HOME": str(home), "HOME": str(DATA), "FREEZING": "1"}
         step = [sys.executable, __file__, f"write_{home.name}", str(folder)]
@@ -237,13 +259,25 @@ def error_of(kind: type[Exception], call: Callable[[], object]) -> str:
     raise AssertionError(f"{call} did not raise {kind.__name__}")
 
 
-def check(cluster: Any) -> None:
+def check_actor(cluster: Any) -> None:
+    handle = cluster.once("handle", ledger)
+    advice = error_of(raycons.PythonMismatch, lambda: ray.get(handle.find.remote(4)))
+    assert "start the durable actor again" in advice
+    repeated = ledger().add.options(key="order 4").remote(Order(4))
+    assert ray.get(repeated) == ["0 is OPEN", "4 is OPEN"]
+    assert ray.get(handle.add.remote(Order(5))) == ["0 is OPEN", "4 is OPEN", "5 is OPEN"]
+    assert ray.get(handle.find.remote(4)) == "4 is OPEN"
+
+
+def check(cluster: Any, version: str = "0.10.0") -> None:
     assert cluster.kv().get("bytes") == b"\x00\xff"
     for codec in ("json", "msgpack", "cloudpickle"):
         assert cluster.kv(codec=codec).get(codec) == PLAIN
     objects = cluster.kv(codec="cloudpickle")
     assert objects.get("order") == Order(1, State.PAID)
-    assert "Python 3.11" in error_of(raycons.PythonMismatch, lambda: objects.get("lambda"))
+    if version != "0.1.0":  # its code doesn't record its Python
+        assert "Python 3.11" in error_of(raycons.PythonMismatch, lambda: objects.get("lambda"))
+        check_actor(cluster)
     with cluster.lock("lock") as lock:
         assert lock.token > objects.get("token")
 
@@ -254,20 +288,45 @@ def check(cluster: Any) -> None:
     queue.work(taken.append, timeout=0)
     assert sorted(each.label() for each in taken) == ["2 is OPEN", "3 is OPEN"]
 
-    handle = cluster.once("handle", ledger)
-    advice = error_of(raycons.PythonMismatch, lambda: ray.get(handle.find.remote(4)))
-    assert "start the durable actor again" in advice
-    repeated = ledger().add.options(key="order 4").remote(Order(4))
-    assert ray.get(repeated) == ["0 is OPEN", "4 is OPEN"]
-    assert ray.get(handle.add.remote(Order(5))) == ["0 is OPEN", "4 is OPEN", "5 is OPEN"]
-    assert ray.get(handle.find.remote(4)) == "4 is OPEN"
-
     job = cluster.job("squares")
-    assert "call map again" in error_of(TimeoutError, lambda: job.watch(timeout=0.1))
+    # On a busy host, the time may run out before the first response.
+    wait_until(lambda: "call map again" in error_of(TimeoutError, lambda: job.watch(timeout=0.1)))
     assert "Python 3.11" in job.progress().trouble
     assert [*squares(cluster)] == [Order(number * number) for number in range(UNITS)]
     calls = Path(os.environ["RAYCONS_HOME"], "calls").read_text().split()
     assert sorted(map(int, calls)) == [*range(DONE, UNITS)]
+
+
+def check_handles_and_results(cluster: Any) -> None:
+    objects = cluster.kv(codec="cloudpickle")
+    handles = objects.get("handles")
+    assert handles["cluster"].kv().get("bytes") == b"\x00\xff"
+    assert handles["kv"].get("json") == PLAIN
+    handles.get("queue", cluster.queue("letters")).work(str.upper, timeout=0)
+    assert handles["ticket"].result(timeout=60) == "HELLO"
+    with handles.get("lock", cluster.lock("lock")):
+        handles["limiter"].take()
+    job = cluster.job("refusals", errors="return")
+    for (error,), (failed,) in (objects.get("results"), (job, job.failed())):
+        assert "no stock for 6" in str(error)
+        assert failed.input == Order(6) and "no stock for 6" in str(failed.error)
+
+
+def open_each(folder: Path, part: str, *versions: str) -> None:
+    """Check this part of several samples in one Ray, and print their versions."""
+    ray.init(num_cpus=2, include_dashboard=False)
+    for version in versions:
+        sys.stderr.write(f"opening the sample of {version}\n")
+        path = folder / version / part
+        if path.is_dir():
+            cluster = raycons.start("sample", path=path, timeout=180)
+        else:
+            cluster = raycons.restore(path)
+        check_handles_and_results(cluster)
+        check(cluster, version)
+        raycons.stop("sample", destroy=True)
+        Path(os.environ["RAYCONS_HOME"], "calls").unlink()
+    sys.stdout.write(f"{json.dumps(versions)}\n")
 
 
 def unpacked(archive: Path) -> Any:

@@ -8,6 +8,8 @@ A line of the list has one of these forms:
     raycons:Closed < raycons:NotApplied       a base class of an exception
     raycons.errors:Closed = raycons:Closed    a second name
 
+A class that is not exported has the name that the pickles of the release give it.
+
 As a program, it prints the list for the release whose whole tree is the working directory.
 """
 
@@ -19,7 +21,6 @@ import inspect
 import json
 import pkgutil
 import re
-import runpy
 from collections.abc import Iterator
 from contextlib import suppress
 from inspect import Parameter, Signature
@@ -28,48 +29,35 @@ from typing import Any, Protocol
 
 from tests.compatibility.annotations import fields, is_ours, name_of, namespace
 
-MODULES = ("raycons", "raycons.aio", "raycons.errors", "raycons.trace", "raycons.verify")
+MODULES = (
+    *("raycons", "raycons.aio", "raycons.errors", "raycons.trace", "raycons.verify"),
+    *("raycons.charts", "raycons.lab"),
+)
 DOCUMENTS = (
     *("README.md", "docs/*.md", "docs/guides/*", "docs/reference/*"),
     *("cluster.yaml", "examples/*", "notebooks/*", "deploy/**/*"),
 )
 # Handles have attributes of these types for the package's own use.
 INTERNAL = (
-    "raycons.batches.results:Results",
-    "raycons.client.claims.claim_session:ClaimHandle",
-    "raycons.client.holding:Claimed",
-    "raycons.client.not_picklable:HandleOrigin",
-    "raycons.client.not_picklable:Origin",
-    "raycons.client.presence:Holder",
-    "raycons.client.shell:AsyncClient",
-    "raycons.client.together:ItemStep",
     "raycons.cluster.fleet:Charter",
     "raycons.cluster.passport:Passport",
     "raycons.features.jobs.maps.results:Results",
     "raycons.features.kv.fencing:HeldClaim",
     "raycons.features.kv.queue_steps:QueueTxnStep",
-    "raycons.kv.fencing:HeldClaim",
-    "raycons.kv.queue_steps:QueueTxnStep",
     "raycons.runtime.client.claims.claim_handle:ClaimHandle",
     "raycons.runtime.client.not_picklable:HandleOrigin",
     "raycons.runtime.client.shell:AsyncClient",
 )
-# No document named these, and only raycons had a use for them.
-DROPPED = (
-    "raycons.aio:AsyncCluster.cluster_stopped",
-    "raycons.client.queues:AsyncQueue.holder",
-    "raycons.client.queues:AsyncItem.taker",
-    "raycons.client.queues:AsyncItem.taking",
-    *(
-        f"raycons.client.locks:{kind}.{name}"
-        for kind in ("AsyncLock", "AsyncElection")
-        for name in ("asked", "end_last", "give_up")
-    ),
+# The former names, which the changelog lists.
+FORMER = re.compile(
+    r".*:(Async)?(File)?Batch(Cancelled|Deleted|Paused)?"
+    r"|.*\.(batch|batches|forget|aside|passport|charter|remade_kv|remade_ticket)"
 )
 # Only raycons calls a constructor that requires one of these.
 INTERNAL_ARGUMENTS = {
     *("builder", "charter", "client", "cluster", "compare"),
     *("items", "operation", "spec", "synod", "taker"),
+    "aside",  # of `Length`, and a former name
 }
 PROTOCOLS = re.compile(
     r"__(a?enter|a?exit|a?iter|a?next|await|call|len|contains|(get|set|del)item|invert|and|or)__"
@@ -78,14 +66,10 @@ PROTOCOLS = re.compile(
 
 def offered() -> Iterator[str]:
     """The names in the exports, the reference and the documents of the release."""
-    modules: dict[str, Any] = dict.fromkeys(MODULES)
-    if Path("docs/reference.py").exists():
-        listed = runpy.run_path("docs/reference.py")["MODULES"]
-        modules |= listed if isinstance(listed, dict) else dict.fromkeys(listed)
-    for module, names in modules.items():
-        yield from (f"{module}:{name}" for name in names or _exports(module))
+    for module in MODULES:
+        yield from (f"{module}:{name}" for name in _exports(module))
     for path in sorted(path for pattern in DOCUMENTS for path in Path().glob(pattern)):
-        if path.is_file():
+        if path.is_file() and path.name != "upgrades.md":  # it shows former paths
             yield from _mentioned(_text(path))
 
 
@@ -117,7 +101,7 @@ def _mentioned(text: str) -> Iterator[str]:
 def listing(names: list[str]) -> Iterator[str]:
     """The lines for these names, and for the types that their calls and attributes give."""
     first: dict[Any, str] = {}
-    waiting = list(dict.fromkeys(names))
+    waiting = [name for name in dict.fromkeys(names) if not FORMER.fullmatch(name)]
     for name in waiting:
         thing = find(name)
         if not (is_ours(thing) and (inspect.isclass(thing) or inspect.isfunction(thing))):
@@ -143,7 +127,7 @@ def _lines(name: str, thing: Any, *, is_offered: bool) -> Iterator[str]:
     for member in sorted(members(thing)):
         value = getattr(thing, member, None)
         path = f"{name}.{member}"
-        if path not in DROPPED:
+        if not FORMER.fullmatch(path):
             # `isroutine` also accepts a `cached_property`.
             is_method = is_ours(value) and inspect.isroutine(value) and callable(value)
             yield _call(path, value) if is_method else path

@@ -16,7 +16,6 @@ from unittest import mock
 
 import ray
 from ray import cloudpickle
-from raycons.member.portable import portable
 
 from tests.compatibility.annotations import fields, is_ours
 
@@ -29,7 +28,7 @@ PORTABLE = ("AcceptorActor", "EtcdGateway", "LearnerActor", "Member", "ProposerA
 def without_ray() -> Iterator[None]:
     """Keep handles that arrive from connecting to Ray."""
     with (
-        mock.patch("raycons.cluster.passing.join_ray"),
+        mock.patch("raycons.features.api.passing.join_ray"),
         mock.patch("ray.init", side_effect=AssertionError("a handle has connected to Ray")),
     ):
         yield
@@ -50,6 +49,8 @@ def handles_of(cluster: Any, async_cluster: Any) -> dict[str, Any]:
 
 def of_actor_class(name: str) -> bytes:
     """What Ray's pickle of the actor class with this released name refers to; see `references`."""
+    from raycons.runtime.member.ray_support.portable import portable  # 0.8.0 lacks it
+
     kind = resolve_name(f"raycons.{name}")
     sent = portable(kind) if name.partition(":")[2] in PORTABLE else kind
     return references(ray.remote(sent).__ray_metadata__.modified_class)
@@ -114,9 +115,6 @@ def check(pickled: bytes, expected: Leaves) -> None:
 def problems(pickles: dict[str, tuple[bytes, Leaves]]) -> Iterator[str]:
     """A line for each pickle that fails the `check`."""
     for name, (pickled, expected) in pickles.items():
-        module, _, export = name.partition(":")
-        if module in ("raycons", "raycons.aio") and not hasattr(resolve_name(module), export):
-            continue  # only a later release has it
         try:
             check(pickled, expected)
         except Exception as error:  # noqa: BLE001 - unpickling may raise anything

@@ -20,7 +20,7 @@ from raycons import lab, trace, verify
 from tests.compatibility import interface, pickles
 from tests.compatibility.annotations import fields, is_ours, name_of
 from tests.compatibility.check_results import Rivals
-from tests.compatibility.make_pickles import example
+from tests.compatibility.examples import example
 from tests.compatibility.results import TABLES, Forgetful
 
 HERE = Path(__file__).parent
@@ -116,7 +116,9 @@ def use(result: Any) -> None:
 def values(result: Any) -> pickles.Leaves:
     """The plain values in the public fields of a result, and in its verdict if it has one."""
     parts = {name: getattr(result, name) for name in fields(type(result)) if name[0] != "_"}
-    if isinstance(result, BaseException):
+    if isinstance(result, raycons.Length):  # its last field had another name
+        parts = {"counts": tuple(result)}
+    elif isinstance(result, BaseException):
         parts = {"args": result.args, **vars(result)}
     elif isinstance(result, lab.Experiment | lab.Scenario):
         parts["invariant"] = result.check().invariant

@@ -15,6 +15,6 @@ def test_a_function_may_mention_the_modules_and_classes_of_raycons(tmp_path: Pat
         json.loads(releases.run(tree, "tests.compatibility.code_versions"))
         for tree in (release, releases.ROOT)
     )
-    assert {"raycons:Kv", "raycons:start", "raycons.client.kv"} <= before.keys()
+    assert {"raycons:Kv", "raycons:start", "raycons:Length", "raycons.features.kv"} <= before.keys()
     changed = [path for path in sorted(before) if before[path] != after[path]]
     assert not changed, "\n".join(changed)

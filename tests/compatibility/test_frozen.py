@@ -22,25 +22,23 @@ from tests import releases
 from tests.cli.sandbox import Sandbox
 from tests.compatibility import frozen
 
-SAMPLES = sorted(Path(__file__).with_name("samples").glob("*.tar.xz"))
+SAMPLES = Path(__file__).with_name("samples")
 # The orders of each class that has calls after its snapshot.
 UNSAVED = {"class_crash": [1, 2, 3], "class_backup": [1, 2], "class_archive": [1]}
 
 type Step = Callable[..., Any]
 
 
-@pytest.fixture(params=SAMPLES, ids=lambda path: path.name.removesuffix(".tar.xz"))
-def sample(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[str], Path]:
-    """Unpacks one part of a release's sample into `tmp_path`."""
+def unpack(version: str, part: str, folder: Path) -> Path:
+    with tarfile.open(SAMPLES / f"{version}.tar.xz") as tar:
+        tar.extractall(folder, (it for it in tar if it.name.split("/")[0] == part))
+    return folder / part
 
-    def unpack(part: str) -> Path:
-        with tarfile.open(request.param) as tar:
-            tar.extractall(tmp_path, (it for it in tar if it.name.split("/")[0] == part))
-        if not (tmp_path / part).exists():
-            pytest.skip(f"this release has no {part}")
-        return tmp_path / part
 
-    return unpack
+@pytest.fixture
+def sample(tmp_path: Path) -> Callable[[str], Path]:
+    """Unpacks one part of the sample of 0.10.0, which has all parts, into `tmp_path`."""
+    return lambda part: unpack("0.10.0", part, tmp_path)
 
 
 @pytest.fixture
@@ -65,7 +63,16 @@ def step(sandbox: Sandbox, tmp_path: Path) -> Step:
     return run
 
 
-@pytest.mark.parametrize("part", ["disks", "backup", "archive"])
+@pytest.mark.parametrize("part", ["single", pytest.param("single_backup", marks=pytest.mark.long)])
+def test_the_data_of_every_release_opens(step: Step, tmp_path: Path, part: str) -> None:
+    for version in releases.VERSIONS:
+        unpack(version, part, tmp_path / version)
+    assert step("open_each", part, *releases.VERSIONS) == [*releases.VERSIONS]
+
+
+@pytest.mark.parametrize(
+    "part", [pytest.param("disks", marks=pytest.mark.long), "backup", "archive"]
+)
 def test_keys_queues_actors_and_jobs_open(sample: Step, step: Step, part: str) -> None:
     sample(part)
     step(f"open_{part}")

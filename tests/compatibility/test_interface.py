@@ -1,4 +1,4 @@
-"""Programs that were written for a released version find their imports, methods and arguments."""
+"""Programs that were written for 0.10.0 find their imports, methods and arguments."""
 
 from pathlib import Path
 
@@ -8,7 +8,7 @@ from tests.compatibility import interface
 
 
 @pytest.mark.slow
-def test_all_that_the_releases_offered_is_there() -> None:
+def test_all_that_the_release_offered_is_there() -> None:
     broken = []
     for line in Path(__file__).with_name("interface.txt").read_text().splitlines():
         try:
@@ -24,7 +24,7 @@ def test_all_that_the_releases_offered_is_there() -> None:
         "raycons.gone:Cluster",
         "raycons:Gone",
         "raycons:Cluster.gone",
-        "raycons:Cluster = raycons:Batch",
+        "raycons:Cluster = raycons:Job",
         "raycons:Closed < raycons:Refused",
         "async raycons:Cluster.kv(self, codec=...)",
         "raycons:Cluster.kv(self, former_name=...)",

@@ -1,4 +1,7 @@
-"""This code and the releases load each other's pickles: hosts are upgraded one by one."""
+"""This code loads the pickles of 0.1.0, and 0.10.0 loads ours: hosts are upgraded one by one.
+
+`c3eabea.pickle` has an example of all that 0.1.0 stores or sends by its path, from Python 3.11.
+"""
 
 import inspect
 import pickle
@@ -11,8 +14,10 @@ import pytest
 import ray
 from ray import cloudpickle
 
+from raycons.errors import OutcomeUnknown
 from raycons.features.jobs.maps.running import coordinator as batch_coordinator
 from raycons.features.jobs.maps.running import tasks
+from raycons.stored_names import MOVED
 from tests import releases
 from tests.compatibility import pickles
 
@@ -39,9 +44,8 @@ def test_tasks_and_actors_accept_the_arguments_of_the_release(name: str) -> None
 
 
 @pytest.mark.usefixtures("processes")
-@pytest.mark.parametrize("commit", releases.RELEASES[1:])
-def test_the_release_loads_the_pickles_of_this_code(tmp_path: Path, commit: str) -> None:
-    release = releases.check_out(commit, tmp_path / "release")
+def test_the_last_release_loads_the_pickles_of_this_code(tmp_path: Path) -> None:
+    release = releases.check_out(releases.PROMISED, tmp_path / "release")
     sent = pickle.dumps(present_pickles())
     problems = releases.run(release, "tests.compatibility.pickles", input=sent)
     assert not problems, problems
@@ -71,6 +75,10 @@ def present_pickles() -> dict[str, tuple[bytes, pickles.Leaves]]:
         made[f"task around {function.__name__}"] = pickles.references(task), {}
     instance = tasks.remote_instance().__ray_metadata__.modified_class
     made["actor around an instance"] = pickles.references(instance), {}
+    made["timeout"] = cloudpickle.dumps(OutcomeUnknown.timed_out("too late")), {}
+    for path in MOVED.values():
+        if path.startswith(("features.", "runtime.", "util.")):  # these travel through Ray
+            made[path] = cloudpickle.dumps(resolve_name(f"raycons.{path}")), {}
     # A user's task names in its pickle what its code and annotations use.
     for line in Path(__file__).with_name("interface.txt").read_text().splitlines():
         if exported := re.match(r"(?:async )?(raycons(?:\.aio)?:[a-zA-Z]\w*)(?:\(|$)", line):

@@ -27,9 +27,8 @@ NO_RESULTS = {
 }
 # Handles that share their name with a result.
 NAMESAKES = {
-    "raycons.features.jobs.maps.results:Results",
-    "raycons.client.blocking_locks:Election",
-    "raycons.client.locks:AsyncElection",
+    "raycons.features.locks.blocking:Election",
+    "raycons.features.locks.handles:AsyncElection",
 }
 
 

@@ -33,7 +33,7 @@ PROMPTS = ["broken 500", *EARLY, *LATE]
 OBSERVER = """
 import sys, time, raycons
 cluster, deadline = raycons.connect("examples"), time.monotonic() + 250
-while not (found := cluster.batches()) or not eval(sys.argv[1], {"now": found[0].progress()}):
+while not (found := cluster.jobs()) or not eval(sys.argv[1], {"now": found[0].progress()}):
     assert time.monotonic() < deadline, [each.progress() for each in found]
     time.sleep(0.2)
 cluster.sync()

@@ -106,7 +106,7 @@ def reader(
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("COLUMNS", "120")  # for the tables of pandas
     yield Reader(capsys)
-    for batch in cluster.batches():
+    for batch in cluster.jobs():
         batch.delete()
 
 
@@ -209,9 +209,7 @@ def test_optuna_goes_on_after_a_kill_and_repeats_no_finished_trial(
     with subprocess.Popen([sys.executable, "tune.py"], env=environment) as first:
         try:
             eventually(hanging.is_symlink, what="the third round")
-            eventually(
-                lambda: cluster.batch("tune/2").progress().done == 3, what="its other trials"
-            )
+            eventually(lambda: cluster.job("tune/2").progress().done == 3, what="its other trials")
         finally:
             first.kill()
     interrupted, worker = os.readlink(hanging).split()
@@ -229,7 +227,7 @@ def test_a_time_limit_finds_the_unit_that_hangs(reader: Reader, cluster: raycons
     page = "docs/guides/stuck.md"
     endless = {"range(100)).watch()": "range(100))"}
     reader.run(page, slice(1), endless)
-    progress = cluster.batch("fetch").progress
+    progress = cluster.job("fetch").progress
     eventually(
         lambda: progress().done == 99 and progress().straggler.startswith("unit 7 has been running")
     )

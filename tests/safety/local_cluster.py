@@ -1,7 +1,7 @@
 """Members without Ray: the real hosting, shell, store and sockets, on one event loop.
 
 Only the questions to Ray are simulated: the node's id and address, and the search for peers by
-name. Members of earlier releases run this file too, so it imports raycons by the paths of 0.7.0.
+name. Members of the last release run this file too.
 """
 
 import asyncio
@@ -16,22 +16,22 @@ import msgspec
 import pytest
 import ray.util
 import uvloop
-from raycons.client.settings import ClientSettings
-from raycons.client.shell import AsyncClient
-from raycons.cluster.member_actors import ClusterSpec
-from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.status import ClusterStatus, summarize
-from raycons.member.codec import MemberCodec
-from raycons.member.process import lifecycle
-from raycons.member.process.lifecycle import MemberProcess
-from raycons.member.spec import MemberSpec, MemberState
-from raycons.store import directory
-from raycons.store.contract import Store
-from raycons.transport.contract import SUPPORTED_VERSIONS, Address, ClientHandler, Greeting
-from raycons.transport.tcp_client import TcpClientTransport
 
 from raycons.config import MemberSettings, RaftSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
+from raycons.runtime.client.settings import ClientSettings
+from raycons.runtime.client.shell import AsyncClient
+from raycons.runtime.cluster.member_actors import ClusterSpec
+from raycons.runtime.cluster.settings import ClusterSettings
+from raycons.runtime.cluster.status import ClusterStatus, summarize
+from raycons.runtime.member.codec import MemberCodec
+from raycons.runtime.member.process import lifecycle
+from raycons.runtime.member.process.lifecycle import MemberProcess
+from raycons.runtime.member.spec import MemberSpec, MemberState
+from raycons.runtime.store import directory
+from raycons.runtime.store.contract import Store
+from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, Address, ClientHandler, Greeting
+from raycons.runtime.transport.tcp_client import TcpClientTransport
 from tests.waiting import wait_until
 
 CLUSTER, UUID, SECRET = "prod", "11111111-2222-3333-4444-555555555555", b"s" * 32

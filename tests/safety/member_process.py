@@ -19,18 +19,18 @@ import ray.util  # noqa: F401  a worker of Ray has it, and what it needs, before
 import uvloop
 
 _before, _before_cpu = time.monotonic(), time.process_time()
-importlib.import_module("raycons.member.process.lifecycle")  # as the actor's constructor does
+importlib.import_module("raycons.runtime.member.process.lifecycle")  # as the actor does
 IMPORTS_S, IMPORTS_CPU_S = time.monotonic() - _before, time.process_time() - _before_cpu
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
 local_cluster = importlib.import_module("safety.local_cluster")
 
 import msgspec  # noqa: E402
-from raycons.member.process.lifecycle import MemberProcess  # noqa: E402
-from raycons.transport.contract import Address  # noqa: E402
 
 from raycons.config import MemberSettings  # noqa: E402
 from raycons.consensus.configuration import Configuration, Duty  # noqa: E402
+from raycons.runtime.member.process.lifecycle import MemberProcess  # noqa: E402
+from raycons.runtime.transport.contract import Address  # noqa: E402
 
 
 def read_bytes() -> int:

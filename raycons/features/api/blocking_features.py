@@ -249,11 +249,6 @@ class Coordination:
             for each in found
         ]
 
-    batch = job
-    """@private The former name."""
-    batches = jobs
-    """@private The former name."""
-
     def locks(
         self, prefix: str = "", *, limit: int = 0, timeout: float | None = None
     ) -> tuple[Claimant, ...]:

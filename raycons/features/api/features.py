@@ -381,11 +381,6 @@ class AsyncCoordination:
             batch.holder = self
         return batches
 
-    batch = job
-    """@private The former name."""
-    batches = jobs
-    """@private The former name."""
-
     async def locks(
         self, prefix: str = "", *, limit: int = 0, timeout: float | None = None
     ) -> tuple[Claimant, ...]:

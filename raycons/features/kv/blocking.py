@@ -10,7 +10,6 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator  # noqa: F40
 from functools import partial
 from typing import Any, Literal, Self, overload
 
-from raycons.compatibility.classes import Relocated
 from raycons.features.kv.builder import OperationBuilder, read_level, timeout_seconds
 from raycons.features.kv.deferred import should_defer
 from raycons.features.kv.entries import Entries, Entry, Key, Outcome
@@ -38,7 +37,7 @@ from raycons.runtime.state_machines.kv.coordination import Incremented
 
 
 @inherit_docstrings(AsyncTxn)
-class Txn[V](NotPicklable, TxnBuilder[V], metaclass=Relocated):
+class Txn[V](NotPicklable, TxnBuilder[V]):
     """A transaction; see `Kv.txn`."""
 
     def __init__(self, client: BlockingClient, builder: OperationBuilder[V]) -> None:
@@ -51,7 +50,7 @@ class Txn[V](NotPicklable, TxnBuilder[V], metaclass=Relocated):
         return self._outcome(_write(self._client, self._operation(), holding, timeout))
 
 
-class Watch[V](NotPicklable, metaclass=Relocated):
+class Watch[V](NotPicklable):
     """An infinite iterator over changes, returned by `Kv.watch`.
 
     All changes up to `revision` have been returned, so a watch that begins after it misses nothing.
@@ -81,7 +80,7 @@ class Watch[V](NotPicklable, metaclass=Relocated):
 
 
 @inherit_docstrings(AsyncKv)
-class Kv[V](metaclass=Relocated):
+class Kv[V]:
     """A linearizable, durable key-value store. It is thread-safe.
 
     Args:

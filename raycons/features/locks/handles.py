@@ -21,7 +21,6 @@ from typing import Any, Self, cast
 from msgspec.structs import astuple
 
 from raycons import errors
-from raycons.compatibility.classes import Relocated
 from raycons.errors import BadArgument
 from raycons.features.kv.builder import timeout_seconds
 from raycons.features.kv.fencing import HeldClaim, LoopBound, await_outcome
@@ -386,7 +385,7 @@ def checked_at_most(kind: str, at_most: Any) -> float:
     return seconds
 
 
-class AsyncRwLock(metaclass=Relocated):
+class AsyncRwLock:
     """A lock for many readers or one writer, returned by `cluster.rwlock(name)`.
 
     First come, first served: readers queue behind a waiting writer.

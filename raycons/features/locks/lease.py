@@ -8,7 +8,6 @@ from types import TracebackType
 from typing import Any, Self
 
 from raycons import errors
-from raycons.compatibility.classes import Relocated
 from raycons.errors import BadArgument
 from raycons.features.kv.builder import timeout_seconds
 from raycons.features.kv.fencing import LoopBound, await_outcome
@@ -18,7 +17,7 @@ from raycons.runtime.client.requests import outcome
 from raycons.runtime.cluster.settings import check_seconds
 
 
-class AsyncLease(NotPicklable, LoopBound, metaclass=Relocated):
+class AsyncLease(NotPicklable, LoopBound):
     """A lease, returned by `cluster.lease()`. When it ends, all keys put with it are deleted.
 
     The lease ends when its `async with` block or this process exits. If it ends earlier, `lost` is

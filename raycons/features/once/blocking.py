@@ -120,9 +120,6 @@ class Once(NotPicklable):
         """Delete the result so that the step runs again. Returns whether a result existed."""
         return self._client.run(lambda client: StepResultStore(client).delete(name, timeout))
 
-    forget = delete
-    """@private The former name."""
-
     def _find(self, name: str, call: StepCall, finished: list[Any]) -> StepResult | None:
         """The stored result; with a finished one, wait until the cluster answers."""
 

@@ -251,9 +251,6 @@ class AsyncOnce(NotPicklable):
         """Delete the result so that the step runs again. Returns whether a result existed."""
         return await self._answers.delete(name, timeout)
 
-    forget = delete
-    """@private The former name."""
-
 
 async def check_not_own_result(client: AsyncClient, name: str, runs: RunningSteps) -> None:
     """Raise Deadlock if code that runs in a step asks for the result of that step."""

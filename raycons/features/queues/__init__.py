@@ -31,7 +31,7 @@ Writes with `holding=item` are refused once another program has taken the item.
 
 from raycons.features.queues.handle import AsyncQueue
 from raycons.features.queues.items import AsyncItem, AsyncItems
-from raycons.features.queues.listings import FailedItem, Length, Queued, SetAside, lengths
+from raycons.features.queues.listings import FailedItem, Length, Queued, lengths
 from raycons.features.queues.rules import Schedule
 from raycons.features.queues.tickets import AsyncTicket
 
@@ -44,6 +44,5 @@ __all__ = [
     "Length",
     "Queued",
     "Schedule",
-    "SetAside",
     "lengths",
 ]

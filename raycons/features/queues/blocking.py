@@ -420,8 +420,6 @@ class Queue[V]:
     holders = forward(AsyncQueue[V].holders)
     items = forward(AsyncQueue[V].items)
     failed = forward(AsyncQueue[V].failed)
-    aside = forward(AsyncQueue[V].failed)
-    """@private The former name."""
     error_groups = forward(AsyncQueue[V].error_groups)
     retry = forward(AsyncQueue[V].retry)
     discard = forward(AsyncQueue[V].discard)

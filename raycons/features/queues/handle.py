@@ -281,9 +281,6 @@ class AsyncQueue[V]:
         decoded = (listings.decode_failed_item(item, self._builder.codec) for item in found)
         return await in_calling_thread(list, decoded)
 
-    aside = failed
-    """@private The former name."""
-
     async def error_groups(self, *, timeout: float | None = None) -> list[ErrorGroup]:
         """Group the failed items by error, largest group first. This reads every failed item."""
         items = listings.list_failed(

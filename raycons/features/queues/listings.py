@@ -11,7 +11,6 @@ from contextlib import aclosing
 from typing import Any, NamedTuple
 
 from raycons import errors
-from raycons.compatibility.constructors import former_class
 from raycons.features.queues.builder import HasItemId, item_id_of
 from raycons.runtime.client.calling_thread import in_calling_thread
 from raycons.runtime.client.names import decode_name
@@ -41,8 +40,8 @@ class _Length(NamedTuple):
     name: str
     free: int
     taken: int
-    aside: int
-    """@private The former name of `failed`, which `_asdict` and `_replace` still use."""
+    failed: int
+    """The number of items that have no attempts left."""
 
 
 class Length(_Length):
@@ -54,11 +53,6 @@ class Length(_Length):
 
     delayed = 0
     paused = False
-
-    @property
-    def failed(self) -> int:
-        """The number of items that have no attempts left."""
-        return self.aside
 
     def __repr__(self) -> str:
         counts = f"free={self.free}, taken={self.taken}, failed={self.failed}"
@@ -83,12 +77,6 @@ class FailedItem[V](_FailedItem[V]):
 
     def __repr__(self) -> str:
         return f"{super().__repr__()[:-1]}, error={self.error!r})"
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return former_class("raycons.client.queues:SetAside"), (*self,), vars(self)
-
-
-SetAside = FailedItem  # the former name
 
 
 class Queued[V](NamedTuple):

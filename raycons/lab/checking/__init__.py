@@ -10,7 +10,6 @@ variant_search   the search for the built-in protocols and their variants
 scripts          the faults that it tries
 intersection     finds quorums that have no member in common
 program          a counterexample's steps as Python code
-former_search    the names from 0.4.0, to which pickled results refer
 
 nodes            the search for a user's own protocol
 """

@@ -85,6 +85,3 @@ def simulate_merging(cut_s: tuple[float, float] = (2.5, 8.5)) -> tuple[Office, O
     world.at(7.0, lambda _: east.write("cancelled"))
     world.run(until=10.0)
     return east, west, log
-
-
-evening = simulate_merging  # the notebooks of earlier releases import this name

@@ -11,6 +11,7 @@ import typing
 from annotationlib import Format, get_annotations
 from collections.abc import Callable
 from functools import partial
+from importlib import import_module
 from types import FunctionType
 from typing import Any
 
@@ -137,3 +138,9 @@ def _lazy_alias(module: str, name: str, parameters: list[str], cell: list[Any]) 
 
 def _fill_alias(_: Any, state: tuple[list[Any], Any]) -> None:
     state[0].append(state[1])
+
+
+# During a rolling upgrade, 0.10.0 loads these two, and it has them in this module. cloudpickle
+# stores only the name of a function if its module is imported.
+_RELEASED = import_module("raycons.runtime.user_code.type_hints")
+_lazy_alias.__module__ = _fill_alias.__module__ = _RELEASED.__name__

@@ -23,6 +23,7 @@ parts           digests that name the edits of a job's function, and cover its O
 class_code      the narrower digests that 0.9.0 stored for classes
 reach           records the variables, functions and imports that a function can reach
 contents        breaks values into parts, for comparing and hashing
+released_names  the names that these digests have for the classes and modules of raycons
 instructions    finds what a function's bytecode reads and changes
 side_effects    finds the variables that a function writes when it runs
 module_source   the statements that define the variables of a module

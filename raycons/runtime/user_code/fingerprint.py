@@ -28,8 +28,6 @@ from pathlib import Path, PurePath
 from types import BuiltinFunctionType, FunctionType, MappingProxyType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
-from raycons.compatibility.classes import released_name
-from raycons.compatibility.importing import released_module_name
 from raycons.runtime.ray_internals.objects import unwrap_actor_class, unwrap_task
 from raycons.runtime.serialization.origins import MAIN, main_file, module_of
 from raycons.runtime.user_code.contents import (
@@ -46,6 +44,7 @@ from raycons.runtime.user_code.module_source import (
     source_of_import,
 )
 from raycons.runtime.user_code.program import is_user_class, is_user_module
+from raycons.runtime.user_code.released_names import released_class, released_module_name
 from raycons.runtime.user_code.side_effects import (
     METHODS,
     SideEffects,
@@ -402,7 +401,7 @@ class Hasher:
 
     def _class(self, kind: type) -> Iterable[Any]:
         if not self._is_own(kind):
-            return [_package(kind), released_name(kind), getattr(kind, "_fields", None)]
+            return [_package(kind), *released_class(kind)]
         members = {
             name: member
             for name, member in self._written.without(kind, vars(kind)).items()

@@ -113,7 +113,7 @@ def test_find_the_failed_unit_and_retry_it_and_name_the_straggler(
 
     click(browser, ".confirm summary")
     shows(browser, "This cannot be undone")
-    assert "parse" in [each.name for each in cluster.batches()]
+    assert "parse" in [each.name for each in cluster.jobs()]
     click(browser, ".confirm button")
     shows(browser, "There are no jobs")
 

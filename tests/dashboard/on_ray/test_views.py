@@ -291,7 +291,7 @@ def test_handles_for_asyncio_show_their_tables_when_the_cluster_has_answered(
         monkeypatch.setattr(DisplayHandle, "update", lambda _, data, raw: updates.put_nowait(data))
         async with await aio.connect(cluster.name) as own:
             tables = []
-            for handle in (own, await own.batch("shown"), own.queue("shown")):
+            for handle in (own, await own.job("shown"), own.queue("shown")):
                 handle._ipython_display_()
                 tables.append((await asyncio.wait_for(updates.get(), 60))["text/html"])
             return tables

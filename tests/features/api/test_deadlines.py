@@ -20,7 +20,7 @@ from raycons.features.api.blocking import Cluster
 from raycons.features.api.handle import AsyncCluster
 from raycons.features.durable_actors import handles
 from raycons.features.durable_actors.handles import DurableActor
-from raycons.features.jobs.maps.handle import AsyncBatch
+from raycons.features.jobs.maps.handle import AsyncJob
 from raycons.features.kv.handle import AsyncKv, AsyncTxn
 from raycons.features.locks.handles import AsyncElection
 from raycons.features.locks.lease import AsyncLease
@@ -41,7 +41,7 @@ from tests.runtime.client import cluster as fakes
 
 HANDLES = (
     AsyncCluster,
-    AsyncBatch,
+    AsyncJob,
     AsyncKv,
     AsyncTxn,
     AsyncSynod,
@@ -163,7 +163,7 @@ QUESTIONS: dict[str, Callable[[Cluster], Any]] = {
     "locked": lambda cluster: cluster.lock("a").locked(timeout=0.1),
     "leader": lambda cluster: cluster.election("a").leader(timeout=0.1),
     "length": lambda cluster: cluster.queue("a").length(timeout=0.1),
-    "aside": lambda cluster: cluster.queue("a").aside(timeout=0.1),
+    "failed": lambda cluster: cluster.queue("a").failed(timeout=0.1),
 }
 
 

@@ -13,8 +13,8 @@ import raycons
 import raycons.aio
 from raycons.features.api.blocking import Cluster
 from raycons.features.api.handle import AsyncCluster
-from raycons.features.jobs.maps.blocking import Batch
-from raycons.features.jobs.maps.handle import AsyncBatch
+from raycons.features.jobs.maps.blocking import Job
+from raycons.features.jobs.maps.handle import AsyncJob
 from raycons.features.kv.blocking import Kv, Txn
 from raycons.features.kv.handle import AsyncKv, AsyncTxn
 from raycons.features.locks.blocking import Election, Lease, Lock, RwLock
@@ -77,7 +77,7 @@ def public(face: type | ModuleType) -> dict[str, Any]:
     ("blocking", "asynchronous"),
     [
         (Cluster, AsyncCluster),
-        (Batch, AsyncBatch),
+        (Job, AsyncJob),
         (Kv, AsyncKv),
         (Limiter, AsyncLimiter),
         (Reservation, AsyncReservation),
@@ -147,7 +147,7 @@ def test_locks_and_queues_have_the_same_methods(blocking: type, asynchronous: ty
 
 @pytest.mark.parametrize(
     "blocking",
-    [Cluster, Batch, Kv, Election, Queue, Items, Synod, Acceptor, Proposer, Learner],
+    [Cluster, Job, Kv, Election, Queue, Items, Synod, Acceptor, Proposer, Learner],
 )
 def test_the_annotations_of_forwarded_methods_can_be_resolved(blocking: type) -> None:
     """The reference links the types only if the module of the blocking class imports them."""

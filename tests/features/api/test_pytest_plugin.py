@@ -65,7 +65,7 @@ def test_leave_everything(raycons_cluster):
 def test_find_nothing(raycons_cluster):
     cluster = raycons_cluster
     assert member() == left["member"]
-    assert not (cluster.batches() or cluster.queues() or cluster.schedules() or cluster.locks())
+    assert not (cluster.jobs() or cluster.queues() or cluster.schedules() or cluster.locks())
     assert not cluster.kv().range(prefix="")
     assert ray.get(Counter.options(name="visits").remote().add.remote()) == 1
     assert cluster.once("step", lambda: 2) == 2

@@ -11,7 +11,7 @@ import pytest
 
 from raycons.errors import BadArgument
 from raycons.features.jobs.maps import opening
-from raycons.features.jobs.maps.blocking import Batch, start_batch
+from raycons.features.jobs.maps.blocking import Job, start_batch
 from raycons.features.jobs.maps.handle import ResultOptions
 from raycons.features.jobs.maps.opening import StartOptions
 from raycons.features.jobs.maps.storage.spec import BatchSpec
@@ -80,14 +80,14 @@ class Scene:
         self.queue.take().give_back()
         self.ticket = self.queue.put(Value())
 
-    def map(self, inputs: Any, function: Any = same, key: Any = None) -> Batch[Any]:
+    def map(self, inputs: Any, function: Any = same, key: Any = None) -> Job[Any]:
         spec, options = BatchSpec("b", 0, 1), StartOptions(key, bar=False)
         with mock.patch.object(opening, "start_coordinator", mock.AsyncMock()):
             id, spec = start_batch(
                 self.client, "", spec, serialized_function(function, spec), inputs, options
             )
         run_all(self.client, id, spec.total)
-        return Batch(self.client, "", id, spec, ResultOptions(bar=False))
+        return Job(self.client, "", id, spec, ResultOptions(bar=False))
 
     def refused_map(self, inputs: Any) -> None:
         self.map([Value(1), Value(2)])

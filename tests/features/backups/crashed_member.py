@@ -8,13 +8,19 @@ import sys
 from pathlib import Path
 
 import pytest
-from raycons.cluster.settings import WINDOW
-from raycons.kv.handle import AsyncKv
-from raycons.machines.contract import VERSION
 
 from raycons.config import MemberSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
 from tests.safety.local_cluster import LocalCluster, leave_ray_out, run_async
+
+try:
+    from raycons.features.kv.handle import AsyncKv
+    from raycons.runtime.cluster.settings import WINDOW
+    from raycons.runtime.state_machines.contract import VERSION
+except ImportError:  # 0.7.0
+    from raycons.cluster.settings import WINDOW
+    from raycons.kv.handle import AsyncKv
+    from raycons.machines.contract import VERSION
 
 WRITTEN = {b"key %d" % number: b"value %d" % number for number in range(20)}
 

@@ -131,7 +131,7 @@ def test_an_unreadable_item_does_not_keep_back_the_others() -> None:
         with pytest.raises(ValueError, match="no letters"):
             await queue.take_many(3)
         length = await queue.length()
-        assert (length.free, length.taken, length.aside) == (0, 0, 1)
+        assert (length.free, length.taken, length.failed) == (0, 0, 1)
         await client.close()
 
     asyncio.run(take())

@@ -165,7 +165,7 @@ async def test_a_failing_item_waits_between_attempts_and_is_dead_lettered_with_i
         office.pass_time(delay_s)
     with pytest.raises(errors.ItemFailed, match="has failed; its last error: KeyError: 'from"):
         await ticket.result()
-    (failed,) = pickle.loads(pickle.dumps(await queue.aside()))
+    (failed,) = pickle.loads(pickle.dumps(await queue.failed()))
     assert (failed, failed.id, failed.error[:9]) == (({"to": "ada"}, 3), ticket.id, "KeyError:")
     assert await queue.retry([]) == 0
     assert await queue.retry(failed) == 1
@@ -206,7 +206,7 @@ async def test_with_one_attempt_items_that_fail_together_do_not_come_again(offic
     items = await queue.take_many(3)
     await items[1].done()
     await items.give_back()
-    assert await queue.aside() == [(0, 1), (2, 1)]
+    assert await queue.failed() == [(0, 1), (2, 1)]
 
 
 @in_an_office
@@ -402,9 +402,6 @@ async def test_a_transaction_changes_nothing_if_its_item_went_to_another_program
     with pytest.raises(errors.LockLost):
         await kv.txn().then(kv.op.put("paid", b"1"), slow.op.done(item)).commit()
     assert (await kv.get("paid"), await drained(quick)) == (None, ["order"])
-
-
-# --- half-upgraded groups -------------------------------------------------------------------------
 
 
 # --- schedules ------------------------------------------------------------------------------------

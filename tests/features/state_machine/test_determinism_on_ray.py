@@ -168,7 +168,7 @@ ids = shop.order()
 {RESTART}
 """
 ROLLING = """
-from raycons.client.background import background
+from raycons.runtime.client.background import background
 for member in cluster.members():
     restart(member)
     shop.order()

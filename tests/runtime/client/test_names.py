@@ -57,10 +57,10 @@ USES: list[Use] = [
     lambda client, name: queue(client, name).put(1),
     lambda client, name: queue(client, name).take(),
     lambda client, name: queue(client, name).length(),
-    lambda client, name: queue(client, name).aside(),
+    lambda client, name: queue(client, name).failed(),
     lambda client, name: queue(client, name).discard(),
     lambda client, name: AsyncOnce(client)(name, len, "abc"),
-    lambda client, name: AsyncOnce(client).forget(name),
+    lambda client, name: AsyncOnce(client).delete(name),
     lambda client, name: AsyncKv(client).put(name, b""),
     lambda client, name: queue(client, "jobs").put(name),
     lambda client, name: queue(client, "jobs", "json").put([name]),
@@ -120,7 +120,7 @@ def test_a_name_that_is_not_utf8_is_the_same_everywhere() -> None:
         assert await jobs.length() == (FILE, 1, 0, 0)
         once = AsyncOnce(client)
         assert await once(FILE, len, "abc") == 3
-        assert await once.forget(FILE)
+        assert await once.delete(FILE)
         kv = AsyncKv(client)
         await kv.put(FILE, b"1")
         assert await kv.get(os.fsencode(FILE)) == b"1"

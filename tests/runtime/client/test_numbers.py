@@ -79,7 +79,6 @@ CALLS: dict[str, Callable[[Cluster, Number], object]] = {
     ),
     "Queue.items": lambda c, n: [each.value for each in c.queue("a").items(limit=n(2))],
     "Queue.failed": lambda c, n: c.queue("a").failed(n(2), after=n(1)),
-    "Queue.aside": lambda c, n: c.queue("a").aside(n(2)),
     "Queue.holders": lambda c, n: c.queue("a").holders(n(2)),
     "Cluster.queue_stats": lambda c, n: [each.name for each in c.queue_stats(limit=n(1)).queues],
     "Cluster.limit_stats": lambda c, n: [each.name for each in c.limit_stats(limit=n(0)).limits],

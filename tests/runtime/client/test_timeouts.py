@@ -22,7 +22,7 @@ import raycons
 from raycons.cli import session
 from raycons.errors import BadArgument, OutcomeUnknown, QueueEmpty, Unavailable
 from raycons.features.api.handle import AsyncCluster
-from raycons.features.jobs.maps.handle import AsyncBatch, ResultOptions
+from raycons.features.jobs.maps.handle import AsyncJob, ResultOptions
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.kv.handle import AsyncKv, AsyncTxn
 from raycons.features.locks.handles import AsyncElection, AsyncLock
@@ -58,7 +58,7 @@ class Handles:
     ticket: AsyncTicket
     item: AsyncItem[Any]
     items: AsyncItems[Any]
-    batch: AsyncBatch[Any]
+    batch: AsyncJob[Any]
 
 
 Call = Callable[[Handles, Any], Awaitable[Any]]
@@ -128,19 +128,19 @@ row(AsyncItems.give_back, lambda h: h.items, OutcomeUnknown)
 row(AsyncItems.decline, lambda h: h.items, OutcomeUnknown)
 row(AsyncItems.next, lambda h: h.items, WAITS)
 
-row(AsyncBatch.progress, lambda h: h.batch, Unavailable)
-row(AsyncBatch.watch, lambda h: h.batch, TimeoutError)
-row(AsyncBatch.failed, lambda h: h.batch, Unavailable)
-row(AsyncBatch.errors, lambda h: h.batch, Unavailable)
-row(AsyncBatch.error_groups, lambda h: h.batch, Unavailable)
-row(AsyncBatch.to_pandas, lambda h: h.batch, TimeoutError)
-row(AsyncBatch.running, lambda h: h.batch, Unavailable)
-row(AsyncBatch.durations, lambda h: h.batch, Unavailable)
-row(AsyncBatch.retry, lambda h: h.batch, OutcomeUnknown)
-row(AsyncBatch.cancel, lambda h: h.batch, OutcomeUnknown)
-row(AsyncBatch.delete, lambda h: h.batch, OutcomeUnknown)
+row(AsyncJob.progress, lambda h: h.batch, Unavailable)
+row(AsyncJob.watch, lambda h: h.batch, TimeoutError)
+row(AsyncJob.failed, lambda h: h.batch, Unavailable)
+row(AsyncJob.errors, lambda h: h.batch, Unavailable)
+row(AsyncJob.error_groups, lambda h: h.batch, Unavailable)
+row(AsyncJob.to_pandas, lambda h: h.batch, TimeoutError)
+row(AsyncJob.running, lambda h: h.batch, Unavailable)
+row(AsyncJob.durations, lambda h: h.batch, Unavailable)
+row(AsyncJob.retry, lambda h: h.batch, OutcomeUnknown)
+row(AsyncJob.cancel, lambda h: h.batch, OutcomeUnknown)
+row(AsyncJob.delete, lambda h: h.batch, OutcomeUnknown)
 
-row(AsyncCluster.batches, lambda h: h.cluster, Unavailable)
+row(AsyncCluster.jobs, lambda h: h.cluster, Unavailable)
 row(AsyncCluster.queues, lambda h: h.cluster, Unavailable)
 row(AsyncCluster.queue_stats, lambda h: h.cluster, Unavailable)
 row(AsyncCluster.limit_stats, lambda h: h.cluster, Unavailable)
@@ -154,9 +154,9 @@ row(AsyncCluster.fault, lambda h: h.cluster, Unavailable, 1, isolate=False)
 # These need a Ray, or their timeout is not that of the call itself; their own tests have them.
 ELSEWHERE = {
     *(AsyncCluster.add_member, AsyncCluster.remove_member, AsyncCluster.status),
-    *(AsyncCluster.map, AsyncCluster.batch, AsyncCluster.kill_member, AsyncCluster.sync),
+    *(AsyncCluster.map, AsyncCluster.job, AsyncCluster.kill_member, AsyncCluster.sync),
     AsyncCluster.map_batches,
-    *(AsyncBatch.write_parquet, AsyncBatch.export),
+    *(AsyncJob.write_parquet, AsyncJob.export),
 }
 
 
@@ -165,7 +165,7 @@ def test_no_call_is_missing() -> None:
     missing = {
         method.__qualname__
         for kind in HANDLES
-        if not kind.__module__.startswith("raycons.decree")  # single Paxos, by its pickled name
+        if not kind.__module__.startswith("raycons.runtime.single_paxos")
         for name, method in inspect.getmembers(kind, inspect.isfunction)
         if inspect.iscoroutinefunction(method) or inspect.isasyncgenfunction(method)
         if not name.startswith("_") and name not in {*BOUNDED, "give_up"}
@@ -184,7 +184,7 @@ async def prepared(members: fakes.Cluster) -> Handles:
     await held.acquire()
     await lease.begin()
     item, items = await queue.take(), await queue.take_many(2)
-    batch: AsyncBatch[Any] = AsyncBatch(
+    batch: AsyncJob[Any] = AsyncJob(
         client, "prod", "id", BatchSpec("a", 1), ResultOptions(bar=False)
     )
     return Handles(cluster, AsyncKv(client), held, lease, queue, ticket, item, items, batch)

@@ -39,7 +39,7 @@ def unleashed(cluster_factory: ClusterFactory, plan: ChaosPlan) -> ChaosReport:
             )
         async with await aio.connect(cluster_factory.name) as cluster:
             left = await cluster.kv().range(prefix="chaos/")
-            assert bool(await cluster.batches()) is not report.verdict
+            assert bool(await cluster.jobs()) is not report.verdict
         assert bool(left) is not report.verdict
         return report
 

@@ -76,9 +76,6 @@ class FileJob(Job[None]):
         return self._batch
 
 
-FileBatch = FileJob  # the former name
-
-
 def class_for(spec: BatchSpec) -> type[Job[Any]]:
     """The class of the handles of a batch."""
     return FileJob if spec.output else Job

@@ -253,9 +253,6 @@ class AsyncFileJob(AsyncJob[None]):
         return await super()._selection()
 
 
-AsyncFileBatch = AsyncFileJob  # the former name
-
-
 def no_results(name: str, output: str) -> BadArgument:
     """The error for a loop over a job."""
     return BadArgument(

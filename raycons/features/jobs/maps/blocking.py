@@ -11,7 +11,6 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from raycons.compatibility.classes import Relocated
 from raycons.errors import RayconsError
 from raycons.features.jobs.maps.bar import ProgressBar, find_display
 from raycons.features.jobs.maps.core.durations import Durations  # noqa: F401 - see `forward`
@@ -53,7 +52,7 @@ if TYPE_CHECKING:
 
 
 @inherit_docstrings(AsyncJob)
-class Job[R](HasLength, NotPicklable, metaclass=Relocated):
+class Job[R](HasLength, NotPicklable):
     """A parallel map that keeps running after its program exits.
 
     `cluster.map` and `cluster.job` return it. Iterate over it to get the results. Iteration raises
@@ -146,8 +145,6 @@ class Job[R](HasLength, NotPicklable, metaclass=Relocated):
     retry = forward(AsyncJob[R].retry)
     cancel = forward(AsyncJob[R].cancel)
     delete = forward(AsyncJob[R].delete)
-    forget = forward(AsyncJob[R].delete)
-    """@private The former name."""
 
     def _wait[T](self, call: Callable[[AsyncJob[R]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(self._with(client)))
@@ -159,9 +156,6 @@ class Job[R](HasLength, NotPicklable, metaclass=Relocated):
 
     def _display_name(self) -> str:
         return SEND_INSTEAD
-
-
-Batch = Job  # the former name
 
 
 @contextmanager

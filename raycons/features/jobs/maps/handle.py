@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from raycons.compatibility.classes import Relocated
 from raycons.errors import BadArgument, JobCancelled, OutcomeUnknown, RayconsError, Unavailable
 from raycons.features.jobs.maps.bar import ProgressBar, find_display
 from raycons.features.jobs.maps.core.durations import Durations
@@ -104,7 +103,7 @@ class FailedUnit(NamedTuple):
     error: BaseException
 
 
-class AsyncJob[R](TableMethods, NotPicklable, metaclass=Relocated):
+class AsyncJob[R](TableMethods, NotPicklable):
     """A parallel map that keeps running after its program exits.
 
     `cluster.map` and `cluster.job` return it. Iterate over it to get the results. Iteration raises
@@ -310,9 +309,6 @@ class AsyncJob[R](TableMethods, NotPicklable, metaclass=Relocated):
         self._waiter.end()
         return existed
 
-    forget = delete
-    """@private The former name."""
-
     async def _progress(self) -> Progress:
         selection = await self._selection()
         return await progress_of(self._records, selection, is_reading=self._spec.is_open)
@@ -401,9 +397,6 @@ class AsyncJob[R](TableMethods, NotPicklable, metaclass=Relocated):
 
     def _display_name(self) -> str:
         return SEND_INSTEAD
-
-
-AsyncBatch = AsyncJob  # the former name
 
 
 async def retry_until_timeout[T](

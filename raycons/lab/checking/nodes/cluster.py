@@ -20,9 +20,8 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from raycons.compatibility.constructors import formerly_named_tuple
 from raycons.lab.checking.nodes.history import History
-from raycons.lab.checking.nodes.links import Links, Message
+from raycons.lab.checking.nodes.links import Links, Message, formerly_named_tuple
 from raycons.lab.checking.nodes.specification import Predicate, Specification
 from raycons.lab.nodes.agreement import AgreementMonitor
 from raycons.lab.nodes.host import Effects, Host, timer_name

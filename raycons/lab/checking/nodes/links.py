@@ -4,8 +4,16 @@ from itertools import takewhile
 
 import msgspec
 
-from raycons.compatibility.constructors import formerly_named_tuple
 from raycons.lab.checking.nodes.faults import Faults
+
+
+def formerly_named_tuple[Class: type](struct: Class) -> Class:
+    """Let a msgspec struct load the pickles of a named tuple, which pass the fields to `__new__`.
+
+    Calling a struct's class bypasses `__new__`, so this neither recurses nor costs any time.
+    """
+    type.__setattr__(struct, "__new__", staticmethod(lambda kind, *fields: kind(*fields)))
+    return struct
 
 
 @formerly_named_tuple

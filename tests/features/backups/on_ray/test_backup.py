@@ -127,14 +127,14 @@ def test_only_a_cluster_of_the_old_name_goes_on_by_itself(
 
     copy = restored(copies, tmp_path / "prod.backup")
     same = restored(cluster_factory, tmp_path / "prod.backup")
-    assert [*same.batch("numbers")] == [0, -1, -2]
+    assert [*same.job("numbers")] == [0, -1, -2]
     assert [each.paused for each in same.schedules()] == [False]
     eventually(
         lambda: "idle" in running_programs(cluster_factory.name), within_s=60, what="it is revived"
     )
 
     assert running_programs(copies.name) == {}
-    progress = copy.batch("numbers").progress()
+    progress = copy.job("numbers").progress()
     assert progress.done == 0 and f"backup of cluster {cluster_factory.name!r}" in progress.trouble
     assert [each.paused for each in copy.schedules()] == [True]
     copy.queue("reports").resume("hourly")

@@ -91,7 +91,7 @@ def test_a_file_is_the_same_as_script_and_as_module(
 ) -> None:
     (tmp_path / "jobs.py").write_text(JOBS.replace('"budget"', repr(runs[0][0])))
     for name in "here", "there":
-        cluster.once.forget(name)
+        cluster.once.delete(name)
     for number, command in enumerate(runs):
         done = subprocess.run(
             [sys.executable, *command, cluster.name, str(1 - 2 * number)],

@@ -5,7 +5,7 @@ from typing import Any
 
 import numpy as np
 
-from raycons import FileBatch
+from raycons import FileJob
 from tests.features.jobs.map_batches.files import write_ids
 from tests.features.jobs.map_batches.in_memory import MemoryCluster
 from tests.waiting import eventually
@@ -23,7 +23,7 @@ class Job:
         self.cluster, self.source, self.out = cluster, root / "in", root / "out"
         write_ids(self.source / "a.parquet", range(8))
 
-    def start(self, function: Any, **options: Any) -> FileBatch:
+    def start(self, function: Any, **options: Any) -> FileJob:
         calls.clear()
         options = {"output": self.out, "errors": "return", "inputs": self.source} | options
         return self.cluster.map_batches(options.pop("name", "job"), function, **options)

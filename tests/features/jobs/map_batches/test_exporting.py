@@ -108,7 +108,7 @@ def test_the_command_exports_and_says_what_is_missing(job: Job, tmp_path: Path) 
 
     bad.add(5)
     started, cluster = job.start(partial(slow_after_failures, tmp_path)), mock.Mock()
-    cluster.job.return_value = cluster.batch.return_value = started
+    cluster.job.return_value = started
     path = tmp_path / "a.csv"
     assert "has not finished" in run(path)[1]
     (tmp_path / "_go").touch()

@@ -39,10 +39,11 @@ def test_a_job_goes_on_with_the_sample(tmp_path: Path) -> None:
 # Prints the ids of its calls. It dies when a shard has saved the given number of rows in parts.
 PROGRAM = """
 import os, sys
-from raycons.shards.core.attempt import ShardAttempt
-try:
-    from tests.shards.in_memory import memory_cluster  # in the release
+try:  # in the release
+    from raycons.shards.core.attempt import ShardAttempt
+    from tests.shards.in_memory import memory_cluster
 except ImportError:
+    from raycons.features.jobs.map_batches.core.attempt import ShardAttempt
     from tests.features.jobs.map_batches.in_memory import memory_cluster
 
 def log(batch):

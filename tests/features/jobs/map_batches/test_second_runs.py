@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from raycons import BadArgument, FileBatch, OutputUnreachable, files
+from raycons import BadArgument, FileJob, OutputUnreachable, files
 from raycons.features.jobs.map_batches.core.contract import SchemaConflict
 from raycons.features.jobs.map_batches.output import open_output
 from raycons.features.jobs.map_batches.output.schemas import conform_losslessly
@@ -162,7 +162,7 @@ def test_results_in_a_bucket_are_reused_restored_and_purged(
 ) -> None:
     url = f"{minio.use(monkeypatch)}/out"
 
-    def run(function: Any, **options: Any) -> FileBatch:
+    def run(function: Any, **options: Any) -> FileJob:
         handle = job.start(function, output=url, if_changed="redo", **options)
         handle.watch(timeout=60)
         return handle

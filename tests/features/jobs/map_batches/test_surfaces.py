@@ -1,4 +1,4 @@
-"""What `raycons batch` and the dashboard show of a job over files."""
+"""What `raycons job` and the dashboard show of a job over files."""
 
 import asyncio
 import json
@@ -14,7 +14,7 @@ from raycons.cli.output import Format
 from raycons.dashboard import failures
 from raycons.dashboard.documents import FailureGroup
 from raycons.errors import OutputUnreachable
-from raycons.features.jobs.map_batches.blocking import FileBatch
+from raycons.features.jobs.map_batches.blocking import FileJob
 from tests.features.jobs.map_batches.files import write_ids
 from tests.features.jobs.map_batches.in_memory import memory_cluster
 
@@ -28,7 +28,7 @@ def score(batch: dict[str, Any]) -> dict[str, Any]:
 
 
 @pytest.fixture
-def job(tmp_path: Path) -> Iterator[FileBatch]:
+def job(tmp_path: Path) -> Iterator[FileJob]:
     """It has ended, with the rows 3 and 7 of a.parquet failed, and all of b.parquet."""
     write_ids(tmp_path / "in/a.parquet", range(10, 30))
     (tmp_path / "in/b.parquet").write_bytes(b"PAR1 and no more")
@@ -40,7 +40,7 @@ def job(tmp_path: Path) -> Iterator[FileBatch]:
         yield job
 
 
-def in_dashboard(job: FileBatch) -> tuple[list[FailureGroup], str]:
+def in_dashboard(job: FileJob) -> tuple[list[FailureGroup], str]:
     async def read(client: Any) -> tuple[list[FailureGroup], str]:
         rows = failures.FailedRows(job._with(client), job.output)
         rows.wait_s = 60.0
@@ -51,7 +51,7 @@ def in_dashboard(job: FileBatch) -> tuple[list[FailureGroup], str]:
 
 @pytest.mark.slow
 def test_the_command_shows_rows_and_the_output(
-    job: FileBatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    job: FileJob, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def said(action: str, form: Format = "table", code: int = 0) -> str:
         assert _run_action(job, action, ALL, form) == code
@@ -71,7 +71,7 @@ def test_the_command_shows_rows_and_the_output(
 
 
 @pytest.mark.slow
-def test_the_dashboard_lists_failed_rows_without_unpickling(job: FileBatch, tmp_path: Path) -> None:
+def test_the_dashboard_lists_failed_rows_without_unpickling(job: FileJob, tmp_path: Path) -> None:
     with mock.patch(
         "raycons.features.jobs.map_batches.running.last_step.loads", side_effect=AssertionError
     ):
@@ -87,7 +87,7 @@ def test_the_dashboard_lists_failed_rows_without_unpickling(job: FileBatch, tmp_
 
 @pytest.mark.slow
 def test_an_output_that_this_host_lacks_is_not_taken_for_success(
-    job: FileBatch, tmp_path: Path
+    job: FileJob, tmp_path: Path
 ) -> None:
     (tmp_path / "out").rename(tmp_path / "elsewhere")
     assert "cannot see the output" in in_dashboard(job)[1]

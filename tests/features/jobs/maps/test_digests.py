@@ -1,6 +1,7 @@
 """With keys, the inputs of a batch can change: what has run keeps its result, and the rest runs."""
 
 import asyncio
+import importlib
 import random
 from collections import Counter
 from collections.abc import Sequence
@@ -12,6 +13,7 @@ import numpy as np
 import pytest
 
 from raycons.errors import BadArgument
+from raycons.features.jobs.input_files.file import File
 from raycons.features.jobs.maps.inputs.digests import InputHasher
 from raycons.features.jobs.maps.reading import AsCompletedReader, OrderedReader
 from raycons.features.jobs.maps.running.scheduler import BatchScheduler
@@ -23,7 +25,7 @@ from raycons.features.jobs.maps.storage.spec import BatchSpec, InputsReplaced
 from raycons.features.kv.handle import AsyncKv
 from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.shell import AsyncClient
-from raycons.runtime.serialization.pickles import loads
+from raycons.runtime.serialization.pickles import dumps, loads
 from tests.features.jobs.maps.in_memory import add_inputs, in_memory_client, serialized_function
 from tests.features.jobs.maps.test_scheduler import Threads, units_of
 
@@ -110,6 +112,20 @@ def test_the_same_content_in_other_bytes_does_not_run_again() -> None:
     with in_memory_client() as client:
         for order in (words, words[::-1]):
             finished(client, [("page", (dict.fromkeys(order), float("nan")))])
+    assert ran == {"page": 1}
+
+
+def test_a_file_that_was_stored_under_its_earlier_path_does_not_run_again() -> None:
+    ran.clear()
+    pages = [("page", File("s3://in/page", 5, "etag"))]
+    with in_memory_client() as client:
+        with pytest.MonkeyPatch.context() as patch:  # as in 0.10.0
+            patch.setattr(
+                File, "__module__", importlib.import_module("raycons.sources.file").__name__
+            )
+            assert b"raycons.sources.file" in dumps(pages)
+            finished(client, pages)
+        assert finished(client, pages) == pages
     assert ran == {"page": 1}
 
 

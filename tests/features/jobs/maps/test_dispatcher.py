@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raycons.features.jobs.maps.handle import AsyncBatch, ResultOptions
+from raycons.features.jobs.maps.handle import AsyncJob, ResultOptions
 from raycons.features.jobs.maps.progress import NO_WAITER
 from raycons.features.jobs.maps.running import dispatcher as module
 from raycons.features.jobs.maps.running.dispatcher import Dispatcher
@@ -100,7 +100,7 @@ def test_a_program_that_waited_before_the_batch_was_tied_counts(
     monkeypatch.setattr("raycons.features.jobs.maps.storage.keys.CHECK_S", 0.01)
 
     async def scenario(client: AsyncClient) -> None:
-        batch: AsyncBatch[int] = AsyncBatch(client, "", *await start(client, "a"), ResultOptions())
+        batch: AsyncJob[int] = AsyncJob(client, "", *await start(client, "a"), ResultOptions())
         waiting = asyncio.ensure_future(anext(aiter(batch)))
         await start(client, "a", is_detached=False)
         specs, task = dispatching(client, "", list)

@@ -6,12 +6,11 @@ import pickle
 import msgspec
 import pytest
 
-from raycons.errors import NoRoom
+from raycons.errors import JobDeleted, NoRoom
 from raycons.features.jobs.maps.progress import Progress, RateMeter, progress_of
 from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.records import BatchRecords, Throughput
 from raycons.features.jobs.maps.storage.selection import UnitSelection
-from raycons.features.jobs.maps.storage.spec import Deleted
 from raycons.runtime.client.shell import AsyncClient
 from tests.features.jobs.maps.in_memory import create_batch, in_memory_client, run_all
 
@@ -55,7 +54,7 @@ def test_a_batch_runs_waits_is_cancelled_and_deleted() -> None:
         await batches.update(id, lambda each: msgspec.structs.replace(each, is_cancelled=True))
         assert await progress_of(records, everything) == Progress(3, 1, 10, cancelled=True)
         await batches.delete("inverses", id)
-        with pytest.raises(Deleted):
+        with pytest.raises(JobDeleted):
             await progress_of(records, everything)
 
     with in_memory_client() as client:

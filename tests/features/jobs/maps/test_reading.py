@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from raycons.errors import JobCancelled, JobDeleted
 from raycons.features.jobs.maps.core.bitmaps import PAGE
 from raycons.features.jobs.maps.core.execution import UnitResult, store_effect_for
 from raycons.features.jobs.maps.failures import clear_failures
@@ -14,7 +15,7 @@ from raycons.features.jobs.maps.reading import AsCompletedReader, OrderedReader
 from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.selection import UnitSelection, encode
-from raycons.features.jobs.maps.storage.spec import BatchSpec, Cancelled, Deleted
+from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.kv.handle import AsyncKv
 from raycons.runtime.client.shell import AsyncClient
 from tests.features.jobs.maps.in_memory import create_batch, in_memory_client
@@ -106,12 +107,12 @@ def test_the_liveness_check_fails_for_a_cancelled_or_deleted_batch() -> None:
         liveness = LivenessCheck(records, UnitSelection([(0, 10)]))
         await liveness.check()
         await batches.update(id, lambda now: msgspec.structs.replace(now, is_cancelled=True))
-        with pytest.raises(Cancelled):
+        with pytest.raises(JobCancelled):
             await liveness.check()
         await store(records, 0, 10)
         await liveness.check()  # all results are there
         await batches.delete("squares", id)
-        with pytest.raises(Deleted):
+        with pytest.raises(JobDeleted):
             await liveness.check()
 
     with in_memory_client() as client:

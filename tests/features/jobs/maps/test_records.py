@@ -7,7 +7,7 @@ from unittest.mock import ANY
 
 import pytest
 
-from raycons.errors import NoRoom
+from raycons.errors import JobDeleted, NoRoom
 from raycons.features.jobs.maps.core.bitmaps import PAGE
 from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
 from raycons.features.jobs.maps.core.execution import ResultRecord, StoreResults, UnitResult
@@ -16,7 +16,7 @@ from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.keys import DATA, ROOT
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.result_records import ResultRecords
-from raycons.features.jobs.maps.storage.spec import BatchSpec, Deleted
+from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.kv.handle import AsyncKv
 from raycons.features.locks.lease import AsyncLease
 from raycons.runtime.client.shell import AsyncClient
@@ -159,9 +159,9 @@ def test_nothing_is_written_for_a_deleted_batch() -> None:
         assert not client.run(lambda client: BatchCatalog(client).delete("squares", id))
         again = create_batch(client, "squares", square, range(3))
         late = StoreResults(DoneBitmap(1), [ResultRecord(0, [UnitResult(b"=late")])])
-        with pytest.raises(Deleted):
+        with pytest.raises(JobDeleted):
             client.run(lambda _: records.results.store(0, page, late))
-        with pytest.raises(Deleted):
+        with pytest.raises(JobDeleted):
             client.run(lambda _: records.put_large(b"late"))
         assert results(client, again) == []
         client.run(lambda client: BatchCatalog(client).delete("squares", again))
@@ -194,9 +194,9 @@ def test_an_unfinished_batch_is_swept_away() -> None:
             await draft.inputs.add(0, [b"=1"], b"")
             assert await batches.delete_abandoned_drafts() == 0
         assert await batches.delete_abandoned_drafts() == 1  # as after the end of its program
-        with pytest.raises(Deleted):
+        with pytest.raises(JobDeleted):
             await draft.inputs.add(1, [b"=2"], b"")
-        with pytest.raises(Deleted):
+        with pytest.raises(JobDeleted):
             await batches.commit_draft(draft, BatchSpec("late", 2))
         assert len(await kv.range(prefix=DATA + draft.id.encode())) == 0
 

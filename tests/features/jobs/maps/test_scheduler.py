@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.errors import NoRoom, UnitFailed
+from raycons.errors import JobDeleted, NoRoom, UnitFailed
 from raycons.features.jobs.maps.core.blame import MIN_DEATHS
 from raycons.features.jobs.maps.core.planner import Run, RunPlanner, RunReport
 from raycons.features.jobs.maps.core.runs import RunOptions, RunStart
@@ -25,7 +25,7 @@ from raycons.features.jobs.maps.storage.plans import StoredPlans
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.row_records import Ending
 from raycons.features.jobs.maps.storage.selection import UnitSelection
-from raycons.features.jobs.maps.storage.spec import BatchSpec, Deleted
+from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.shell import AsyncClient
 from tests.features.jobs.maps.in_memory import Killed, create_batch, in_memory_client, results
@@ -283,7 +283,7 @@ def test_readers_of_a_deleted_batch_get_an_error(monkeypatch: pytest.MonkeyPatch
         await asyncio.sleep(0.05)
         await BatchCatalog(client).delete("squares", records.id)
         for reading in readings:
-            with pytest.raises(Deleted):
+            with pytest.raises(JobDeleted):
                 await reading
 
     def never() -> None:

@@ -18,7 +18,7 @@ from raycons.features.jobs.maps.core.runs import RunningCall, RunStatus
 from raycons.features.jobs.maps.core.summary import PageSummary
 from raycons.features.jobs.maps.errors import first_errors
 from raycons.features.jobs.maps.failures import retry_failures
-from raycons.features.jobs.maps.handle import AsyncBatch, ResultOptions
+from raycons.features.jobs.maps.handle import AsyncJob, ResultOptions
 from raycons.features.jobs.maps.progress import progress_of
 from raycons.features.jobs.maps.running.scheduler import BatchScheduler
 from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
@@ -119,7 +119,7 @@ def test_a_listing_of_running_units_can_leave_out_long_inputs() -> None:
     async def story(client: AsyncClient) -> None:
         records = BatchRecords(client, id)
         await records.runs.put_status(1, RunStatus(0, calls=[RunningCall([0, 1], 0.0)]))
-        batch = AsyncBatch[int](client, "prod", id, BatchSpec("a", 2), ResultOptions())
+        batch = AsyncJob[int](client, "prod", id, BatchSpec("a", 2), ResultOptions())
         assert [each.input for each in await batch.running(load=bool)] == [True, False]
         assert [len(each.input) for each in await batch.running()] == [1, 300_000]
 

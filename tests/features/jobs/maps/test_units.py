@@ -13,7 +13,7 @@ import pytest
 
 from raycons.features.jobs.maps.core.timeline import MAX_POINTS, Timeline
 from raycons.features.jobs.maps.failures import retry_failures
-from raycons.features.jobs.maps.handle import AsyncBatch, ResultOptions
+from raycons.features.jobs.maps.handle import AsyncJob, ResultOptions
 from raycons.features.jobs.maps.provenance import CodeVersion, _VersionRecord
 from raycons.features.jobs.maps.running import timelines
 from raycons.features.jobs.maps.starting import BatchStarter
@@ -54,7 +54,7 @@ def flaky(number: int) -> int:
 def read(client: BlockingClient, id: str, ask: Callable[[UnitReader], Awaitable[Any]]) -> Any:
     async def scenario(client: AsyncClient) -> Any:
         spec = await BatchRecords(client, id).read_full_spec()
-        return await ask(UnitReader(AsyncBatch(client, "prod", id, spec, ResultOptions())))
+        return await ask(UnitReader(AsyncJob(client, "prod", id, spec, ResultOptions())))
 
     return client.run(scenario)
 

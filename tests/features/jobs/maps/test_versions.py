@@ -17,7 +17,7 @@ PROGRAM = """
 import sys
 import ray
 import raycons
-from raycons.batches.running.coordinator import _coordinator
+from raycons.features.jobs.maps.running.coordinator import _coordinator
 
 name, concurrency, *path_of_workers = sys.argv[1:]
 

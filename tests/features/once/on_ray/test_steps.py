@@ -47,8 +47,8 @@ def test_a_step_runs_once_and_its_first_answer_stays(cluster: Cluster, tmp_path:
     with pytest.raises(raycons.BadArgument, match="another value for argument 1"):
         ray.get(once.remote("text", str, 2))
     assert trace.read_text() == "ran\n"
-    assert cluster.once.forget("train/1")
-    assert not cluster.once.forget("train/1")
+    assert cluster.once.delete("train/1")
+    assert not cluster.once.delete("train/1")
     assert cluster.once("train/1", note, trace, 7) == 7
 
 
@@ -127,7 +127,7 @@ def test_a_large_answer_is_kept_whole(cluster: Cluster) -> None:
     assert cluster.once("large", lambda: answer) == answer
     assert cluster.once("large", lambda: b"") == answer
     assert len(cluster.kv().range(prefix="raycons/once/large")) == 4
-    cluster.once.forget("large")
+    cluster.once.delete("large")
     assert not cluster.kv().range(prefix="raycons/once/large")
 
 

@@ -83,7 +83,7 @@ with LocalHosts(home, 3) as hosts:
     hosts.heal(THIRD, ("INPUT",))
     fill(1)
     eventually(lambda: queue.length()[1:3] == (0, 0), 90, "all items are finished")
-    assert queue.aside() == []
+    assert queue.failed() == []
     (home / "end").touch()
     ray.get(workers, timeout=60)
 

@@ -103,8 +103,8 @@ def test_the_item_of_a_killed_worker_goes_to_the_next_at_once(cluster: Cluster) 
     assert time.monotonic() - began < SOON_S
     assert (item.value, item.deliveries) == ("dangerous", 2)
     item.give_back()
-    assert jobs.length().aside == 1
-    assert [(each.value, each.deliveries) for each in jobs.aside()] == [("dangerous", 2)]
+    assert jobs.length().failed == 1
+    assert [(each.value, each.deliveries) for each in jobs.failed()] == [("dangerous", 2)]
     assert (jobs.retry(), jobs.retry()) == (1, 0)
     jobs.take().done()
 

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from raycons.errors import BadArgument, JobCancelled, JobDeleted
+from raycons.errors import BadArgument
 from raycons.features.jobs.maps.core.runs import RunOptions
 
 
@@ -136,11 +136,6 @@ def in_same_ray(job: str, other: str) -> bool:
     (True, False, True)
     """
     return len({each.partition("/")[0] for each in (job, other)} - {""}) < 2
-
-
-# The former names, which pickles use.
-Deleted = JobDeleted
-Cancelled = JobCancelled
 
 
 def refusal(name: str, reason: str) -> BadArgument:

@@ -68,13 +68,13 @@ def test_each_reader_finds_each_row_once(cluster: Cluster, tmp_path: Path) -> No
     assert duckdb.sql(query).fetchall() == [(5010, 5010, 5010 * 5009)]
     rows = ray.data.read_parquet(str(out)).take_batch(6000)
     assert sorted(rows["id"]) == [*range(5010)] and rows["image"].shape == (5010, 2, 2)
-    assert isinstance(cluster.batch("embed"), raycons.FileBatch)
+    assert isinstance(cluster.job("embed"), raycons.FileJob)
     with pytest.raises(raycons.BadArgument, match="are files: call watch"):
         list(job)
 
 
 def test_a_bad_row_fails_alone_and_is_tried_again_alone(cluster: Cluster, tmp_path: Path) -> None:
-    def run(*, is_mended: bool, **more: Any) -> raycons.FileBatch:
+    def run(*, is_mended: bool, **more: Any) -> raycons.FileJob:
         def score(batch: Batch) -> Batch:
             log.add(ids := batch["id"].tolist())
             if 1 in ids and not is_mended:
@@ -166,7 +166,7 @@ def test_a_second_run_does_only_what_is_new(
     assert (run(), column(out)) == ([0, 1, 3, 4, 5, 6], [0, 1, 3, 4, 5, 6])
     assert "3 input files: 0 done, 1 unfinished, 1 new, 1 changed" in capsys.readouterr().err
 
-    cluster.batch("new").delete()  # as if the cluster was lost
+    cluster.job("new").delete()  # as if the cluster was lost
     (folder / "a.parquet").rename(folder / "d.parquet")
     with pytest.raises(raycons.BadArgument, match=r"has rows from .*a\.parquet"):
         run()

@@ -16,7 +16,7 @@ import raycons
 import raycons.aio
 from raycons.features.api.blocking import Cluster
 from raycons.features.autostart import NAMESPACE, ray_name
-from raycons.features.jobs.maps.blocking import Batch
+from raycons.features.jobs.maps.blocking import Job
 from raycons.features.jobs.maps.running.coordinator import PROGRAM
 from tests.waiting import eventually
 
@@ -55,8 +55,8 @@ def test_the_results_of_a_function(cluster: Cluster) -> None:
     batch = cluster.map("offset", lambda number: number + offset, (n for n in range(3000)))
     assert list(batch) == [n + offset for n in range(3000)]
     assert batch.progress()[:3] == (3000, 0, 3000)
-    assert sorted(cluster.batch("offset", ordered=False)) == list(batch)
-    assert batch.forget()
+    assert sorted(cluster.job("offset", ordered=False)) == list(batch)
+    assert batch.delete()
 
 
 def test_work_goes_on_after_workers_and_the_coordinator_were_killed(
@@ -79,7 +79,7 @@ def test_work_goes_on_after_workers_and_the_coordinator_were_killed(
     times = Counter(unit for unit, _ in diary.lines())
     assert len(times) == 600
     assert sum(times.values()) < 600 + 4 * 2 * 50  # a second for each worker and each death
-    batch.forget()
+    batch.delete()
 
 
 def test_instances_of_a_class_stay_loaded(cluster: Cluster, tmp_path: Path) -> None:
@@ -95,7 +95,7 @@ def test_instances_of_a_class_stay_loaded(cluster: Cluster, tmp_path: Path) -> N
     batch = cluster.map("embed", partial(Embedder, 7), ["a" * n for n in range(500)], parallel=2)
     assert list(batch) == list(range(500))
     assert [model for model, _ in loads.lines()] in ([7], [7, 7])
-    batch.forget()
+    batch.delete()
 
 
 def test_failed_units_raise_at_their_places_and_run_again(cluster: Cluster, tmp_path: Path) -> None:
@@ -112,12 +112,12 @@ def test_failed_units_raise_at_their_places_and_run_again(cluster: Cluster, tmp_
     with pytest.raises(ValueError, match="1 is odd"):
         next(results)
     assert next(results) == 1
-    assert len(list(cluster.batch("halves", errors="return"))) == 5
+    assert len(list(cluster.job("halves", errors="return"))) == 5
     assert [(each.number, each.input) for each in batch.failed()] == [(1, 1), (3, 3)]
     mended.touch()
     assert batch.retry() == 2
     assert list(batch) == [0, 0, 1, 1, 2]
-    batch.forget()
+    batch.delete()
 
 
 def test_a_unit_that_kills_its_worker_is_given_up(cluster: Cluster) -> None:
@@ -130,7 +130,7 @@ def test_a_unit_that_kills_its_worker_is_given_up(cluster: Cluster) -> None:
     found = list(batch)
     assert "its workers died" in str(found.pop(3))
     assert found == [0, 1, 2, 4, 5, 6, 7]
-    batch.forget()
+    batch.delete()
 
 
 def test_inputs_may_change_if_they_have_keys(cluster: Cluster, tmp_path: Path) -> None:
@@ -146,8 +146,8 @@ def test_inputs_may_change_if_they_have_keys(cluster: Cluster, tmp_path: Path) -
     batch = cluster.map("pages", work, changed, key=lambda page: page[0])
     assert list(batch) == [99, *range(19, 4, -1), 100]
     assert Counter(unit for unit, _ in diary.lines()) == dict.fromkeys([*range(20), 99, 100], 1)
-    assert [each.name for each in cluster.batches()] == ["pages"]
-    batch.forget()
+    assert [each.name for each in cluster.jobs()] == ["pages"]
+    batch.delete()
 
 
 def test_other_inputs_are_refused(cluster: Cluster) -> None:
@@ -155,9 +155,9 @@ def test_other_inputs_are_refused(cluster: Cluster) -> None:
     assert list(batch) == [1, 2, 3]
     with pytest.raises(raycons.BadArgument, match="its input 1 was -2 and is 2"):
         cluster.map("numbers", abs, [1, 2, 3])
-    batch.forget()
+    batch.delete()
     assert list(cluster.map("numbers", abs, [1, 2, 3])) == [1, 2, 3]
-    cluster.batch("numbers").forget()
+    cluster.job("numbers").delete()
 
 
 def test_a_cancelled_batch_goes_on_with_the_next_map(cluster: Cluster, tmp_path: Path) -> None:
@@ -171,11 +171,11 @@ def test_a_cancelled_batch_goes_on_with_the_next_map(cluster: Cluster, tmp_path:
     batch = cluster.map("waits", wait, range(10))
     eventually(lambda: batch.progress().done)
     with pytest.raises(TimeoutError, match="its next result took over"):
-        list(cluster.batch("waits", timeout=0.1))
+        list(cluster.job("waits", timeout=0.1))
     with pytest.raises(TimeoutError, match="it to finish took over"):
         batch.watch(timeout=0.1)
     batch.cancel()
-    for wait_for in (list, Batch.watch):
+    for wait_for in (list, Job.watch):
         with pytest.raises(raycons.BadArgument, match="was cancelled"):
             wait_for(batch)
     assert batch.progress().cancelled
@@ -184,7 +184,7 @@ def test_a_cancelled_batch_goes_on_with_the_next_map(cluster: Cluster, tmp_path:
     batch.cancel()
     go.touch()
     assert list(cluster.map("waits", wait, range(10))) == list(range(10))
-    batch.forget()
+    batch.delete()
 
 
 def test_the_same_for_asyncio(cluster: Cluster) -> None:
@@ -197,7 +197,7 @@ def test_the_same_for_asyncio(cluster: Cluster) -> None:
             batch = await handle.map("async", abs, numbers(), ordered=False)
             assert sorted([result async for result in batch]) == [*range(30)]
             assert (await batch.progress()).done == (await batch.watch()).done == 30
-            assert await (await handle.batch("async")).forget()
-            assert await handle.batches() == []
+            assert await (await handle.job("async")).delete()
+            assert await handle.jobs() == []
 
     asyncio.run(main())

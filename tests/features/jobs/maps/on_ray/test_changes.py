@@ -113,7 +113,7 @@ def test_a_result_that_cannot_be_unpickled_names_its_unit(cluster: Cluster, key:
     assert isinstance(error, raycons.UnitFailed)
     assert str(error).startswith(f"unit 1 of job {name!r} has a result")
     assert isinstance(error.__cause__, TypeError)
-    results = iter(cluster.batch(name))
+    results = iter(cluster.job(name))
     assert next(results) == 6
     with pytest.raises(raycons.UnitFailed, match="unit 1 of"):
         next(results)
@@ -128,7 +128,7 @@ def test_a_step_whose_result_cannot_be_unpickled_is_named(cluster: Cluster) -> N
     cluster.once("unloadable", Unloadable)
     with pytest.raises(ValueError, match="result of step 'unloadable'"):
         cluster.once("unloadable", Unloadable)
-    assert [cluster.once.forget("unloadable") for _ in range(2)] == [True, False]
+    assert [cluster.once.delete("unloadable") for _ in range(2)] == [True, False]
 
 
 def test_bad_arguments_are_refused_with_their_remedy(cluster: Cluster) -> None:
@@ -139,7 +139,7 @@ def test_bad_arguments_are_refused_with_their_remedy(cluster: Cluster) -> None:
     unknown: Any = "again"
     with pytest.raises(raycons.BadArgument, match='expected "keep", "redo" or "raise"'):
         cluster.map("table", len, [], if_changed=unknown)
-    assert "table" not in [each.name for each in cluster.batches()]
+    assert "table" not in [each.name for each in cluster.jobs()]
 
 
 def test_only_new_and_changed_files_run_again(
@@ -175,7 +175,7 @@ def test_files_that_a_node_lacks_are_refused_before_any_work(
     os.remove(files[1])
     with pytest.raises(raycons.BadArgument, match=r"b does not exist.* node .* Use a bucket"):
         cluster.map("unseen", str, files)
-    assert "unseen" not in [each.name for each in cluster.batches()]
+    assert "unseen" not in [each.name for each in cluster.jobs()]
 
 
 def test_numbers_may_have_any_type(cluster: Cluster) -> None:

@@ -51,7 +51,7 @@ def test_a_forgotten_batch_frees_its_disk_and_leaves_the_history(
         used_bytes(cluster_factory.root),
     )
     term, first_write, began = cluster.status().term, len(writes_s), time.monotonic()
-    assert batch.forget()
+    assert batch.delete()
     forget_s = time.monotonic() - began
     eventually(lambda: max(table_bytes()) < left_bytes, within_s=120, what="it is freed")
     print(  # noqa: T201

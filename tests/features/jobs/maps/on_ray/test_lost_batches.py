@@ -59,7 +59,7 @@ END = """
 ray_cluster, nodes = three_nodes()
 cluster = raycons.start("prod")
 assert kv_of(cluster).get("begun") == b"yes"
-batch = cluster.batch("all")
+batch = cluster.job("all")
 before = batch.progress().done
 assert 500 <= before < TOTAL
 assert list(batch) == [unit * 2 for unit in range(TOTAL)]

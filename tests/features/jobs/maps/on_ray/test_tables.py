@@ -59,7 +59,7 @@ def test_a_table_waits_for_the_last_unit(cluster: Cluster, tmp_path: Path) -> No
 
     async def read() -> Any:
         async with await raycons.aio.connect("tables") as handle:
-            same = await handle.batch("ask", errors="return", ordered=False)
+            same = await handle.job("ask", errors="return", ordered=False)
             writing = asyncio.create_task(same.write_parquet(tmp_path / "out", timeout=DEADLINE_S))
             assert len(await same.to_pandas(wait=False)) == 2 and not writing.done()
             (tmp_path / "go").touch()
@@ -131,7 +131,7 @@ def test_an_export_of_a_million_results_stays_under_300_mb(
     cluster.map("million", answer, prompts, key="id", batch_size=1000).watch()
     address = ray.get_runtime_context().gcs_address
     for suffix in ("parquet", "csv"):
-        export = ["batch", "million", "--name", "tables", "--export", f"{tmp_path}/all.{suffix}"]
+        export = ["job", "million", "--name", "tables", "--export", f"{tmp_path}/all.{suffix}"]
         program = ["env", f"RAY_ADDRESS={address}", sys.executable, "-c", MEASURED, *export]
         said = subprocess.run(program, stdout=subprocess.PIPE, text=True, timeout=600, check=True)
         peak_bytes, seconds = map(float, said.stdout.split()[-2:])

@@ -60,7 +60,7 @@ class Client:
 def test_a_job_waits_for_its_program_if_ray_has_lost_the_values(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def start(key: str) -> raycons.FileBatch:
+    def start(key: str) -> raycons.FileJob:
         monkeypatch.setenv("SHOP_KEY", key)
         options: dict[str, Any] = {"env": ["SHOP_KEY"], "errors": "return", "timeout": 120}
         return cluster.map_batches("files", Client, source, output=tmp_path / "out", **options)

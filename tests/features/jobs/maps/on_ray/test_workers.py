@@ -44,7 +44,7 @@ def test_instances_take_what_there_is_and_give_it_back(cluster: Cluster) -> None
     batch = cluster.map("embed", task, ["a" * n for n in range(500)], parallel=3)
     assert list(batch) == list(range(500))
     eventually(lambda: free_cpus() == present)
-    batch.forget()
+    batch.delete()
 
 
 @pytest.mark.parametrize("is_class", [False, pytest.param(True, marks=pytest.mark.long)])
@@ -76,7 +76,7 @@ def test_no_unit_is_blamed_for_a_function_that_cannot_be_loaded(
     assert batch.progress().failed == 0
     mended.touch()
     assert list(batch) == list(range(8))
-    batch.forget()
+    batch.delete()
 
 
 def test_a_batch_says_what_the_ray_cluster_lacks(cluster: Cluster) -> None:
@@ -85,7 +85,7 @@ def test_a_batch_says_what_the_ray_cluster_lacks(cluster: Cluster) -> None:
     eventually(lambda: batch.progress().trouble)
     assert batch.progress().trouble == "a worker needs 1 telescope, and the Ray cluster has 0"
     assert list(cluster.map("lacks", task, range(3))) == [0, 1, 2]  # without a wait for the first
-    batch.forget()
+    batch.delete()
 
 
 def test_a_batch_waits_if_ray_has_lost_its_modules(cluster: Cluster) -> None:
@@ -95,7 +95,7 @@ def test_a_batch_waits_if_ray_has_lost_its_modules(cluster: Cluster) -> None:
     eventually(lambda: batch.progress().trouble)
     assert "Ray no longer has the py_modules of its Ray job" in batch.progress().trouble
     assert list(cluster.map("modules", task, range(3))) == [0, 1, 2]
-    batch.forget()
+    batch.delete()
 
 
 def test_a_batch_names_what_ray_does_not_start(cluster: Cluster) -> None:
@@ -120,7 +120,7 @@ def test_a_batch_names_what_ray_does_not_start(cluster: Cluster) -> None:
     for words, batch in batches.items():
         eventually(lambda: words in batch.progress().trouble)  # noqa: B023
         assert batch.progress().failed == 0
-        batch.forget()
+        batch.delete()
 
 
 def test_a_task_gets_its_gpu_and_its_new_processes(cluster: Cluster) -> None:
@@ -224,9 +224,9 @@ def test_a_batch_that_is_asked_for_gets_a_coordinator(cluster: Cluster, tmp_path
     task: Any = ray.remote(resources={"telescope": 1})(lambda number: number)
     batch = cluster.map("unfinished", task, range(3))
     end_coordinator()
-    cluster.batch("unfinished")
+    cluster.job("unfinished")
     eventually(lambda: PROGRAM in running_programs("workers"))
-    batch.forget()
+    batch.delete()
 
 
 def test_the_inputs_of_a_program_killed_before_any_unit_are_deleted(cluster: Cluster) -> None:

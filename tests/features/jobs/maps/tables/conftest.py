@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from raycons.features.jobs.maps.blocking import Batch
+from raycons.features.jobs.maps.blocking import Job
 from raycons.features.jobs.maps.core.planner import RunPlanner
 from raycons.features.jobs.maps.handle import ResultOptions
 from raycons.features.jobs.maps.inputs.iterables import Key, key_function, parameter_names, zipped
@@ -38,7 +38,7 @@ class Maps:
         only: list[tuple[int, int]] | None = None,
         batch_size: int = 0,
         **reader: Any,
-    ) -> Batch[Any]:
+    ) -> Job[Any]:
         """`only` these chains of units run. `code` stands for the version of the function."""
         parameters = parameter_names(function, len(iterables))
         wanted = BatchSpec("a", 0, source=code, parameters=parameters, batch_size=batch_size)
@@ -54,11 +54,11 @@ class Maps:
                 await starting.close()
 
         id, spec = self.client.run(start)
-        batch: Batch[Any] = Batch(self.client, "", id, spec, ResultOptions(**reader))
+        batch: Job[Any] = Job(self.client, "", id, spec, ResultOptions(**reader))
         self.run(batch, only)
         return batch
 
-    def run(self, batch: Batch[Any], only: list[tuple[int, int]] | None = None) -> None:
+    def run(self, batch: Job[Any], only: list[tuple[int, int]] | None = None) -> None:
         spec = batch._spec
 
         async def missing(client: AsyncClient) -> dict[int, int]:

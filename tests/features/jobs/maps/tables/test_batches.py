@@ -19,9 +19,9 @@ import pytest
 from msgspec.structs import replace
 
 from raycons.errors import BadArgument, JobCancelled, JobDeleted, OutputUnreachable
-from raycons.features.jobs.map_batches.blocking import FileBatch
+from raycons.features.jobs.map_batches.blocking import FileJob
 from raycons.features.jobs.maps.arguments import build_batch_spec
-from raycons.features.jobs.maps.blocking import Batch
+from raycons.features.jobs.maps.blocking import Job
 from raycons.features.jobs.maps.handle import ResultOptions
 from raycons.features.jobs.maps.inputs.iterables import key_function, zipped
 from raycons.features.jobs.maps.storage.keys import DATA
@@ -217,9 +217,7 @@ def test_an_export_names_a_column_of_reprs(maps: Maps, tmp_path: Path, suffix: s
 
 def test_a_job_over_files_points_to_its_output(maps: Maps, tmp_path: Path) -> None:
     batch = maps(same, [1])
-    job = FileBatch(
-        maps.client, "", batch._id, replace(batch._spec, output="/out"), ResultOptions()
-    )
+    job = FileJob(maps.client, "", batch._id, replace(batch._spec, output="/out"), ResultOptions())
     for call in (job.items, lambda: job.write_parquet(tmp_path), lambda: list(job)):
         with pytest.raises(BadArgument, match="/out"):
             call()
@@ -229,7 +227,7 @@ def test_a_job_over_files_points_to_its_output(maps: Maps, tmp_path: Path) -> No
 
 
 def test_a_bad_destination_is_refused_before_the_wait(maps: Maps, tmp_path: Path) -> None:
-    batch: Batch[Any] = maps(same, [1], only=[])
+    batch: Job[Any] = maps(same, [1], only=[])
     (tmp_path / "file").touch()
     with pytest.raises(OutputUnreachable, match="file"):
         batch.write_parquet(tmp_path / "file")
