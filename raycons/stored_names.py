@@ -382,8 +382,8 @@ class _Loader:
 def _is_imported_by_function() -> bool:
     """Whether cloudpickle is importing a module for a function that it loads.
 
-    A function is pickled with each module whose name it happens to use, such as `raycons.kv` for
-    `raycons.connect().kv()`. It doesn't need that module, but it fails to load without it.
+    A function is pickled with each module whose name it happens to use, such as the former module
+    "kv" if it calls the method of that name. It doesn't need that module, but fails without it.
     """
     frame: FrameType | None = sys._getframe(2)
     while frame and frame.f_code.co_filename.startswith("<frozen importlib"):

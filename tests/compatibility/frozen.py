@@ -320,9 +320,9 @@ def open_each(folder: Path, part: str, *versions: str) -> None:
         path = folder / version / part
         if path.is_dir():
             cluster = raycons.start("sample", path=path, timeout=180)
+            check_handles_and_results(cluster)
         else:
-            cluster = raycons.restore(path)
-        check_handles_and_results(cluster)
+            cluster = raycons.restore(path)  # a new cluster, to which those handles don't lead
         check(cluster, version)
         raycons.stop("sample", destroy=True)
         Path(os.environ["RAYCONS_HOME"], "calls").unlink()
