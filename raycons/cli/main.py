@@ -60,11 +60,9 @@ class LazyGroup(AliasGroup):
         return command
 
     def sections(self, ctx: click.Context) -> Mapping[str, Iterable[str]]:
-        """See AliasGroup."""
         return SECTIONS
 
     def summary(self, ctx: click.Context, name: str) -> str | None:
-        """See AliasGroup."""
         return COMMANDS[name].summary
 
 
@@ -99,7 +97,6 @@ class EscapingFormatter(logging.Formatter):
     """Log messages with escapes for control characters, which the data of clusters may contain."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """See Formatter."""
         return printable_lines(super().format(record))
 
 

@@ -160,11 +160,9 @@ class Flexible(_Value):
         self.accept = accept
 
     def prepares(self, granted: Collection[AcceptorId]) -> bool:
-        """See QuorumSystem."""
         return len(self.acceptors.intersection(granted)) >= self.prepare
 
     def chooses(self, accepted: Collection[AcceptorId]) -> bool:
-        """See QuorumSystem."""
         return len(self.acceptors.intersection(accepted)) >= self.accept
 
 
@@ -203,11 +201,9 @@ class Grid(_Value):
         self.columns = [frozenset(column) for column in zip(*tables, strict=True)]
 
     def prepares(self, granted: Collection[AcceptorId]) -> bool:
-        """See QuorumSystem."""
         return any(row.issubset(granted) for row in self.rows)
 
     def chooses(self, accepted: Collection[AcceptorId]) -> bool:
-        """See QuorumSystem."""
         return any(column.issubset(accepted) for column in self.columns)
 
 
@@ -230,11 +226,9 @@ class Weighted(_Value):
         self._enough = majority(sum(weights.values()))
 
     def prepares(self, granted: Collection[AcceptorId]) -> bool:
-        """See QuorumSystem."""
         return sum(self.weights.get(id, 0) for id in set(granted)) >= self._enough
 
     def chooses(self, accepted: Collection[AcceptorId]) -> bool:
-        """See QuorumSystem."""
         return self.prepares(accepted)
 
 
@@ -251,11 +245,9 @@ class Joint(_Value):
         self.acceptors = _known(id for half in self.halves for id in half.acceptors)
 
     def prepares(self, granted: Collection[AcceptorId]) -> bool:
-        """See QuorumSystem."""
         return all(half.prepares(granted) for half in self.halves)
 
     def chooses(self, accepted: Collection[AcceptorId]) -> bool:
-        """See QuorumSystem."""
         return all(half.chooses(accepted) for half in self.halves)
 
 

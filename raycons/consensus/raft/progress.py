@@ -59,7 +59,6 @@ class Progress:
 
     @property
     def condition(self) -> str:
-        """See the contract."""
         return self.mode.value
 
     def may_send(self, max_messages: int, max_bytes: int) -> bool:

@@ -1,7 +1,5 @@
 """The locks, elections, leases, queues, steps and batches of a `Cluster`."""
 
-# ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
-
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping

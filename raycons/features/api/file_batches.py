@@ -1,6 +1,6 @@
 """`map_batches` of both clusters. It imports Arrow only when it is called."""
 
-# ruff: noqa: D102 - `inherit_docstrings` gives the method the docstring of its asyncio model
+
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, this timeout leaves a defined state
 
 from __future__ import annotations

@@ -101,7 +101,6 @@ class AsyncCluster(
     def reduce_kv(
         self, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
-        """See `raycons.runtime.client.not_picklable.HandleOrigin`."""
         return unpickler_for("unpickle_kv" if blocking else "UnpickledKv"), (
             self.cluster_ref(),
             codec,
@@ -110,21 +109,18 @@ class AsyncCluster(
     def reduce_queue(
         self, name: str, codec: Any, options: dict[str, Any], *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
-        """See `raycons.runtime.client.not_picklable.HandleOrigin`."""
         unpickler = unpickler_for("unpickle_queue" if blocking else "UnpickledQueue")
         return unpickler, (self.cluster_ref(), name, codec, options)
 
     def reduce_ticket(
         self, queue: str, id: int, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
-        """See `raycons.runtime.client.not_picklable.HandleOrigin`."""
         name: HandleUnpickler = "unpickle_ticket" if blocking else "unpickle_async_ticket"
         return unpickler_for(name), (self.cluster_ref(), queue, id, codec)
 
     def reduce_lock(
         self, name: str, claim: tuple[Any, ...], on_lost: object, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
-        """See `raycons.runtime.client.not_picklable.HandleOrigin`."""
         unpickler = unpickler_for("unpickle_lock" if blocking else "unpickle_async_lock")
         return unpickler, (self.cluster_ref(), name, claim, on_lost)
 

@@ -236,11 +236,9 @@ class MapEntries:
         return self._connect()
 
     def get(self, place: bytes) -> bytes | None:
-        """See maps.Entries."""
         return self._kv.get(self._prefix + place)
 
     def after(self, place: bytes, within: bytes) -> tuple[list[tuple[bytes, bytes]], bool]:
-        """See maps.Entries."""
         end = self._prefix + within[:-1] + b"0"  # "0" comes after "/"
         page = self._kv.range(start=self._prefix + place + b"\0", end=end, limit=1000)
         cut = len(self._prefix)

@@ -107,7 +107,6 @@ class RequestStream:
         self._news = asyncio.Event()
 
     def received(self, message: bytes) -> None:
-        """See RequestListener."""
         self._waiting.append(message)
         self._size_bytes += len(message)
         self._news.set()
@@ -116,7 +115,6 @@ class RequestStream:
             self._call.pause()
 
     def finished(self) -> None:
-        """See RequestListener."""
         self._finished = True
         self._news.set()
 

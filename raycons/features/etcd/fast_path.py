@@ -83,18 +83,15 @@ class PutResponder:
         self._header = header
 
     def done(self) -> bool:
-        """See ResultReceiver."""
         return False
 
     def set_result(self, result: Any) -> None:
-        """See ResultReceiver."""
         if type(result) is Failed:
             self._call.end(statuses.status_of_failure(result))
         else:
             self._call.reply(self._header(result.revision))
 
     def set_exception(self, error: BaseException) -> None:
-        """See ResultReceiver."""
         self._call.end(statuses.status_of_error(error))
 
 
@@ -104,7 +101,6 @@ class RangeResponder(PutResponder):
     __slots__ = ()
 
     def set_result(self, result: EtcdRangeResult | Failed) -> None:
-        """See ResultReceiver."""
         if isinstance(result, Failed):
             self._call.end(statuses.status_of_failure(result))
         elif result.pairs:

@@ -165,32 +165,26 @@ class WatchStream:
     # --- the outlet -------------------------------------------------------------------------------
 
     def has_room(self) -> bool:
-        """See WatchSink."""
         return not self._call.congested
 
     async def wait_writable(self) -> None:
-        """See WatchSink."""
         await asyncio.sleep(0)  # other calls come between two rounds of a lagging watcher
         while self._call.congested:
             await self._call.drained()
 
     def deliver(self, watcher: Watcher, delivery: WatchResponseBody) -> None:
-        """See WatchSink."""
         if watcher in self._silent:
             self._silent[watcher] = False
         self._call.send(self._header(delivery.revision) + self._ids[watcher][1] + delivery.events)
 
     def caught_up(self) -> None:
-        """See WatchSink."""
         if self._progress_requested:
             self._progress_due.set()
 
     def compacted(self, watcher: Watcher, revision: int) -> None:
-        """See WatchSink."""
         id, _ = self._ids[watcher]
         self._remove(watcher)
         self._send(0, watch_id=id, canceled=True, compact_revision=revision + 1)
 
     def failed(self, error: Exception) -> None:
-        """See WatchSink."""
         abort(self._call, error)

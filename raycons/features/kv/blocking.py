@@ -4,8 +4,6 @@ The methods are those of `handle`. A single operation goes to `BlockingClient.su
 that the thread can send it by itself; the other methods wait for their asyncio twins.
 """
 
-# ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
-
 from collections.abc import Callable, Coroutine, Iterable, Iterator  # noqa: F401 - see `forward`
 from functools import partial
 from typing import Any, Literal, Self, overload

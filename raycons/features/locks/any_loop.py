@@ -5,7 +5,7 @@ after another. So their claims live on raycons' own loop, as those of a blocking
 also renewed while the receiver's loop computes, or stands still between two units.
 """
 
-# ruff: noqa: ASYNC109, D102 - these timeouts leave a defined state; `inherit_docstrings` has
+# ruff: noqa: ASYNC109 - these timeouts leave a defined state; `inherit_docstrings` has
 # docstrings
 
 import asyncio

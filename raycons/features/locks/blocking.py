@@ -5,8 +5,6 @@ its thread can do the work by itself (`raycons.features.locks.direct`). A forked
 these objects, but no locks or leases: the parent still holds them.
 """
 
-# ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
-
 import asyncio
 import inspect
 import os

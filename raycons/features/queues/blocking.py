@@ -5,8 +5,6 @@ thread can do the work by itself (`raycons.features.queues.direct`). Items and t
 there, and their codec runs here, in the calling thread.
 """
 
-# ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
-
 import contextlib
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Sequence

@@ -90,12 +90,10 @@ class ItemClaim(ClaimHandle):
         return claim
 
     def note_reply(self, answer: ClaimState) -> None:
-        """See ClaimHandle."""
         if isinstance(answer, ClaimedMany):
             self._offer = answer
 
     def accept(self, answer: ClaimState) -> Sequence[ItemClaim]:
-        """See ClaimHandle."""
         assert answer.item is not None
         self.item = answer.item
         offer, self._offer = self._offer, None
@@ -108,17 +106,14 @@ class ItemClaim(ClaimHandle):
         return others
 
     def release_group(self) -> Hashable:
-        """See ClaimHandle."""
         return self.end
 
     def release_of(self, holders: Sequence[Any]) -> ItemRelease:
-        """See ClaimHandle."""
         numbers, results = [each.number for each in holders], [each.result for each in holders]
         has_any = self.end is DONE and results.count(None) < len(results)
         return ItemRelease(tuple(numbers), self.end, tuple(results) if has_any else ())
 
     def cancellation(self) -> ItemRelease:
-        """See ClaimHandle."""
         numbers = tuple(range(self.number, self.number + self.count))
         is_declined = self.end.ending is Disposition.DECLINED
         return ItemRelease(numbers, DECLINED if is_declined else FAILED)
@@ -135,7 +130,6 @@ class AdditionalClaim(ItemClaim):
         self._first = first
 
     def operation(self, claim: ClaimId) -> Coordination:
-        """See ClaimHandle."""
         operation, (lease, number) = super().operation(claim), self._first.claim
         is_beside = isinstance(operation, TakeAnother) and lease == claim[0]
         return replace(operation, beside=number) if is_beside else operation
@@ -148,7 +142,6 @@ class ItemRelease(ClaimRelease, frozen=True):
     results: tuple[bytes | None, ...] = ()
 
     def operation(self, lease: int, settled: int, late: tuple[int, ...]) -> Coordination:
-        """See ClaimRelease."""
         numbers, (ending, error, is_final, after_us) = self.numbers, self.end
         fields = lease, numbers, ending, self.results, error, settled, late
         if after_us:
@@ -159,7 +152,6 @@ class ItemRelease(ClaimRelease, frozen=True):
         return kind(lease, numbers[0], settled, bool(late), ending is Disposition.DONE)
 
     def missing(self, result: Any) -> Container[int]:
-        """See ClaimRelease."""
         return {*result.missing} if isinstance(result, ItemsFinished) else super().missing(result)
 
     @property

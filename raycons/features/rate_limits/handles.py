@@ -8,7 +8,7 @@ its pool (`rate_limits.loans`). A limiter itself has no state, so it can be made
 pickled.
 """
 
-# ruff: noqa: ASYNC109, D102 - these timeouts leave a defined state; `inherit_docstrings` has
+# ruff: noqa: ASYNC109 - these timeouts leave a defined state; `inherit_docstrings` has
 # docstrings
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class _Limiter:
         """Nothing is released: a permit counts until its window has passed."""
 
     async def __aexit__(self, *exception: object) -> None:
-        """See `__exit__`."""
+        pass
 
     def __repr__(self) -> str:
         rule, *bursts = self._terms.rules

@@ -92,7 +92,6 @@ class SqlAlchemyAdapter(ConnectionAdapter):
         self._events = sys.modules["sqlalchemy.event"]
 
     def begin(self) -> None:
-        """See ConnectionAdapter."""
         self._events.listen(self._session, "after_begin", self._began)
         self._events.listen(self._session, "before_commit", self._check_early_commit)
 
@@ -105,15 +104,12 @@ class SqlAlchemyAdapter(ConnectionAdapter):
 
     @property
     def is_flushed(self) -> bool:
-        """See ConnectionAdapter."""
         return not (self._session.new or self._session.dirty or self._session.deleted)
 
     def flush(self) -> None:
-        """See ConnectionAdapter."""
         self.shown.flush()
 
     def check_flushed(self) -> None:
-        """See ConnectionAdapter."""
         if self._has_others or any(map(_may_have_written, self._already_open)):
             raise Refused(
                 "the transaction was not committed: a session used a bind other than its own; "
@@ -121,7 +117,6 @@ class SqlAlchemyAdapter(ConnectionAdapter):
             )
 
     def restore(self) -> None:
-        """See ConnectionAdapter."""
         self._events.remove(self._session, "after_begin", self._began)
         self._events.remove(self._session, "before_commit", self._check_early_commit)
 
@@ -135,7 +130,6 @@ class SqlAlchemyAdapter(ConnectionAdapter):
         self._has_others |= driver_connection(connection) is not self.connection
 
     def end(self, *, committed: bool) -> None:
-        """See ConnectionAdapter."""
         if self.connection.closed:
             try:
                 if committed:
@@ -199,7 +193,6 @@ class DjangoAdapter(ConnectionAdapter):
     """A connection of Django, which works as inside of `atomic()`."""
 
     def begin(self) -> None:
-        """See ConnectionAdapter."""
         self._autocommit = self.shown.get_autocommit()
         self.shown.set_autocommit(False)
         self.shown.in_atomic_block = True
@@ -221,7 +214,6 @@ class DjangoAdapter(ConnectionAdapter):
         self.shown.close()  # Django opens another connection when it needs one
 
     def restore(self) -> None:
-        """See ConnectionAdapter."""
         self.shown.in_atomic_block = False
         if self.shown.connection is self.connection:
             self.shown.set_autocommit(self._autocommit)

@@ -138,12 +138,10 @@ class PostgresBranch(Postgres):
         return bool(xid)
 
     async def prepare(self, name: str) -> None:
-        """See Participant."""
         self._may_be_prepared = True
         await self._vote(f"PREPARE TRANSACTION '{name}'", "PREPARE TRANSACTION")
 
     async def commit_alone(self) -> None:
-        """See Participant."""
         if self._session is not None:
             try:
                 await self._vote("COMMIT", "COMMIT")
@@ -158,7 +156,6 @@ class PostgresBranch(Postgres):
             raise Away(f"its connection was lost; transaction {self._xid} is {status or 'unknown'}")
 
     async def commit(self, name: str) -> None:
-        """See Participant."""
         await self._end("COMMIT PREPARED", name, "committed")
 
     async def roll_back(self, name: str) -> None:

@@ -59,11 +59,9 @@ class OtherCluster(Participant):
         self._writes[key_bytes(key)] = None
 
     async def has_written(self) -> bool:
-        """See Participant."""
         return bool(self._writes)
 
     async def prepare(self, name: str) -> None:
-        """See Participant."""
         self._may_be_prepared = True
         kv = await self._kv()
         part = msgspec.msgpack.encode(PreparedWrites(time.time(), self._writes))
@@ -83,7 +81,6 @@ class OtherCluster(Participant):
         await self._archived()
 
     async def commit(self, name: str) -> None:
-        """See Participant."""
         kv = await self._kv()
         try:
             stored = await kv.get(ROOT + name.encode())
@@ -96,7 +93,6 @@ class OtherCluster(Participant):
         await self._archived()
 
     async def roll_back(self, name: str) -> None:
-        """See Participant."""
         if not self._may_be_prepared:
             return
         kv = await self._kv()
@@ -106,7 +102,6 @@ class OtherCluster(Participant):
             raise Away(str(error)) from error
 
     async def prepared(self) -> Sequence[Prepared]:
-        """See Participant."""
         found = await (await self._kv()).range(prefix=ROOT)
         return [
             Prepared(
@@ -117,7 +112,6 @@ class OtherCluster(Participant):
         ]
 
     async def close(self) -> None:
-        """See Participant."""
         own, self._own, self._client = self._own, None, None
         if own is not None:
             await own.close()

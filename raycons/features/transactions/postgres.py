@@ -59,11 +59,9 @@ class Postgres(Participant):
         raise NotImplementedError
 
     async def commit(self, name: str) -> None:
-        """See Participant."""
         await self._finish("COMMIT PREPARED", name)
 
     async def roll_back(self, name: str) -> None:
-        """See Participant."""
         await self._finish("ROLLBACK PREPARED", name)
 
     async def _finish(self, command: str, name: str) -> bool:
@@ -89,7 +87,6 @@ class Postgres(Participant):
         return role is not None
 
     async def prepared(self) -> Sequence[Prepared]:
-        """See Participant."""
         async with self._using:
             return await self._list()
 
@@ -103,5 +100,4 @@ class Postgres(Participant):
         return await self._reach.query(command)
 
     async def close(self) -> None:
-        """See Participant."""
         self._reach.close()

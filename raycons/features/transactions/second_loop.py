@@ -21,27 +21,21 @@ class OnSecondLoop(Participant):
         self._participant = participant
 
     async def prepare(self, name: str) -> None:
-        """See Participant."""
         await self.call(lambda it: it.prepare(name))
 
     async def commit(self, name: str) -> None:
-        """See Participant."""
         await self.call(lambda it: it.commit(name))
 
     async def roll_back(self, name: str) -> None:
-        """See Participant."""
         await self.call(lambda it: it.roll_back(name))
 
     async def prepared(self) -> Sequence[Prepared]:
-        """See Participant."""
         return await self.call(lambda it: it.prepared())
 
     async def has_written(self) -> bool:
-        """See Participant."""
         return await self.call(lambda it: it.has_written())
 
     async def commit_alone(self) -> None:
-        """See Participant."""
         await self.call(lambda it: it.commit_alone())
 
     async def call[T](self, method: Callable[[Participant], Awaitable[T]]) -> T:

@@ -128,14 +128,12 @@ class LocalNodes:
         return frozenset(self._nodes)
 
     def empty_root(self) -> Path:
-        """See Nodes."""
         self._made += 1
         root = self._root / f"node-{self._made}"
         root.mkdir()
         return root
 
     async def kill(self, node: str) -> Path:
-        """See Nodes."""
         ended, root = self._nodes.pop(node)
         # Ray kills only the raylet, and the workers would end up to half a second later.
         raylet = local_nodes.node_process(ended, "raylet").pid
@@ -150,7 +148,6 @@ class LocalNodes:
         await asyncio.to_thread(self._add, root)
 
     async def kill_gcs(self) -> None:
-        """See Nodes."""
         process = local_nodes.node_process(self._cluster.head_node, "gcs_server")
         process.kill()
         await asyncio.to_thread(process.wait)

@@ -36,11 +36,9 @@ class ExperimentCounterexample(Counterexample):
 
     @property
     def program(self) -> str:
-        """See Counterexample."""
         return format_program(self._protocol, self._options, self._steps)
 
     def replay(self) -> Experiment:
-        """See Counterexample."""
         trial = _Trial(self._protocol, self._options)
         trial.execute(self._steps)
         return trial.experiment
@@ -69,7 +67,6 @@ class VariantSearch:
         self._disjoint = self._find_disjoint()
 
     def run(self, seed: int) -> Run:
-        """See Search."""
         try:
             return self._run(seed, self._disjoint)
         except _TransferFailed:
@@ -97,7 +94,6 @@ class VariantSearch:
         return run._replace(violation=trial.counterexample(verdict, self.protocol))
 
     def reproduces(self, found: ExperimentCounterexample) -> bool:
-        """See Search."""
         again = self._retry(found, found._steps)
         return again is not None and (again.explanation, again._end_s) == (
             found.explanation,

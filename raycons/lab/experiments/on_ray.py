@@ -86,7 +86,6 @@ class RayBackend(RayBase):
             self._reports.add(seen.object_reports)
 
     def object_reports(self) -> ObjectReports:
-        """See BuiltInBackend."""
         reports = ObjectReports()
 
         async def observe() -> None:
@@ -98,26 +97,21 @@ class RayBackend(RayBase):
         return reports
 
     def time_out(self, ids: Collection[ReplicaId]) -> float:
-        """See Backend."""
         raise Unsupported('time_out needs virtual time: use backend="simulated"')
 
     def request_transfer(self, leader: ReplicaId, successor: ReplicaId) -> bool:
-        """See Backend."""
         member = self._members[leader]
         return bool(self._wait(lambda: member.call_unless_crashed("transfer", successor)))
 
     # --- membership -------------------------------------------------------------------------------
 
     def leader_status(self, timeout_s: float) -> dict[str, Any]:
-        """See BuiltInBackend."""
         return dict(self._request(lambda admin: admin.inspect(timeout_s=timeout_s)))
 
     def change_members(self, action: Action, based_on: Index, timeout_s: float) -> None:
-        """See BuiltInBackend."""
         self._request(lambda admin: admin.change_members(action, based_on, timeout_s))
 
     def avoid(self, id: ReplicaId) -> None:
-        """See BuiltInBackend."""
 
         async def suspect(admin: AsyncClient) -> None:
             admin.routing.suspect(id)
@@ -133,7 +127,6 @@ class RayBackend(RayBase):
             return background().run(request())
 
     def create(self, id: ReplicaId) -> AddLearner:
-        """See BuiltInBackend."""
 
         async def start() -> AddLearner:
             await self._spawn_members([id])

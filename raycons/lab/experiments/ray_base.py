@@ -178,7 +178,6 @@ class RayBase(ABC):
         return self._located[-1]
 
     def close(self) -> None:
-        """See Backend."""
         background().run_uninterruptible(self._close())
 
     def close_soon(self) -> None:
@@ -307,27 +306,22 @@ class RayBase(ABC):
 
     @property
     def now(self) -> float:
-        """See Backend."""
         return self._closed_at or boottime()
 
     @property
     def dropped(self) -> int:
-        """See Backend."""
         return self._workload.dropped
 
     @property
     def lost(self) -> set[ReplicaId]:
-        """See Backend."""
         return {id for id, member in self._members.items() if member.is_lost}
 
     @property
     def down(self) -> set[ReplicaId]:
-        """See Backend."""
         return {id for id, member in self._members.items() if member.is_down}
 
     @property
     def paused(self) -> set[ReplicaId]:
-        """See Backend."""
         return {id for id, member in self._members.items() if member.is_paused}
 
     def run(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
@@ -351,13 +345,11 @@ class RayBase(ABC):
         return actor
 
     def kill(self, id: ReplicaId, lose_writes: int = 0) -> float:
-        """See Backend."""
         if lose_writes:
             raise Unsupported('lose_writes needs a simulated disk: use backend="simulated"')
         return self._inject(lambda: self._stop(self._members[id], SIGKILL))
 
     def pause(self, id: ReplicaId) -> float:
-        """See Backend."""
         return self._inject(lambda: self._stop(self._members[id], SIGSTOP))
 
     async def _stop(self, member: RayMember, number: Signals) -> float:
@@ -365,11 +357,9 @@ class RayBase(ABC):
         return boottime() if member.is_down else await member.signal(number)
 
     def resume(self, id: ReplicaId) -> float:
-        """See Backend."""
         return self._inject(lambda: self._members[id].signal(SIGCONT))
 
     def restart(self, id: ReplicaId) -> float:
-        """See Backend."""
         return self._inject(lambda: self._restart(self._members[id]))
 
     async def _restart(self, member: RayMember) -> float:
@@ -380,7 +370,6 @@ class RayBase(ABC):
         return at_s
 
     def slow_disk(self, id: ReplicaId, delay_s: float) -> float:
-        """See Backend."""
 
         async def send() -> float:
             at_s, member = boottime(), self._members[id]
@@ -391,7 +380,6 @@ class RayBase(ABC):
         return self._inject(send)
 
     def set_links(self, links: Links) -> float:
-        """See Backend."""
 
         async def send() -> float:
             at_s, self._links = boottime(), links
@@ -411,7 +399,6 @@ class RayBase(ABC):
             self._wait(observe)
 
     def leadership(self) -> Leadership:
-        """See Backend."""
         if not self._spec.has_leader:
             return Leadership(0, self._connections[0].leader if self._connections else 0)
         self._refresh(self._poll)
@@ -419,12 +406,10 @@ class RayBase(ABC):
         return max(leaders, default=Leadership())
 
     def commit_index(self) -> Index:
-        """See Backend."""
         self._refresh(self._poll)
         return max(member.commit for member in self._members.values())
 
     def events(self, *, messages: bool) -> list[Event]:
-        """See Backend."""
         self._refresh(self._observe)
         losses = [event for member in self._members.values() for event in member.lost_connections()]
         histories = [member.history(losses) for member in self._members.values()]
@@ -433,24 +418,19 @@ class RayBase(ABC):
         )
 
     def calls(self, now: float) -> list[Call]:
-        """See Backend."""
         return self._workload.snapshot(now)
 
     def idle(self, now: float) -> list[Period]:
-        """See Backend."""
         return self._workload.idle(now)
 
     def placement(self) -> dict[ReplicaId, Placement]:
-        """See Backend."""
         return {id: member.home for id, member in self._members.items()}
 
     def messages(self) -> MessageCounts:
-        """See Backend."""
         self._refresh(self._observe)
         return sum((member.sent.copy() for member in self._members.values()), Counter())
 
     def logs(self) -> dict[ReplicaId, MemberLog]:
-        """See Backend."""
         self._refresh(lambda: self._observe(with_logs=True))
         return {id: member.log for id, member in self._members.items() if member.log}
 

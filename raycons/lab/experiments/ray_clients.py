@@ -24,7 +24,6 @@ class LoopScheduler:
 
     @property
     def now(self) -> float:
-        """See Scheduler."""
         return boottime()
 
     def at(self, time_s: float, action: Callable[[Any], None], argument: Any, /) -> None:
@@ -37,7 +36,6 @@ class LoopScheduler:
             sleeping.add_done_callback(lambda _: action(argument))
 
     def after(self, delay_s: float, action: Callable[[Any], None], argument: Any, /) -> None:
-        """See Scheduler."""
         if delay_s:
             self._loop.call_later(delay_s, action, argument)
         else:
@@ -52,15 +50,12 @@ class StoreConnection:
 
     @property
     def leader(self) -> ReplicaId:
-        """See Connection."""
         return self._client.leader
 
     def think_s(self) -> float:
-        """See Connection."""
         return 0.0
 
     def execute(self, call: Call, timeout_s: float, done: Done) -> None:
-        """See Connection."""
         request = request_of(call)
         if type(request) is AwaitCondition:
             answer = self._client.begin_question(request, timeout_s).done

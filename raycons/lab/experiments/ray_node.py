@@ -32,7 +32,6 @@ class WatchedAgent(NodeAgent):
         self._watcher: asyncio.Task[None] | None = None
 
     async def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
-        """See NodeAgent."""
         result = await self.unless_dead(super().call(function, *arguments))
         if self._node and not self._watcher:
             self._watcher = asyncio.create_task(self._watch())

@@ -95,30 +95,24 @@ class Record(_Header):
         return self.idle_periods or [(self.setup.start_s - self.idle_s, self.setup.start_s)]
 
     def leadership(self) -> Leadership:
-        """See Observations."""
         return self.leader
 
     def calls(self, now: float) -> list[Call]:
-        """See Observations."""
         return self.operations
 
     def events(self, *, messages: bool) -> list[Event]:
-        """See Observations."""
         if messages:
             return self.member_events
         # They are stored in causal order, which can differ from that of the members' clocks.
         return sorted(without_messages([self.member_events])[0], key=lambda event: event.at_s)
 
     def messages(self) -> MessageCounts:
-        """See Observations."""
         return Counter(dict(self.sent))
 
     def logs(self) -> dict[ReplicaId, MemberLog]:
-        """See Observations."""
         return self.member_logs
 
     def placement(self) -> dict[ReplicaId, Placement]:
-        """See Observations."""
         return self.homes
 
     def close(self) -> None:

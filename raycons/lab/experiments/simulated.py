@@ -94,12 +94,10 @@ class SimulatedBackend(SimulatedBase["_Member"]):
         self._start_clients(clients)
 
     def run(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
-        """See Backend."""
         self._tracer.limit_messages(self._traced_messages)
         return super().run(seconds, until)
 
     def time_out(self, ids: Collection[ReplicaId]) -> float:
-        """See Backend."""
         members = [self.members[id] for id in ids]
         for member in members:
             if member.replica.role == "leader":
@@ -112,7 +110,6 @@ class SimulatedBackend(SimulatedBase["_Member"]):
         return self.now
 
     def request_transfer(self, leader: ReplicaId, successor: ReplicaId) -> bool:
-        """See Backend."""
         member = self.members[leader]
         refusal = member.replica.transfer(successor, member.now)
         member.end_turn()
@@ -126,7 +123,6 @@ class SimulatedBackend(SimulatedBase["_Member"]):
         )
 
     def commit_index(self) -> Index:
-        """See Backend."""
         return len(self.monitor.committed)
 
     def events(self, *, messages: bool) -> list[Event]:
@@ -137,11 +133,9 @@ class SimulatedBackend(SimulatedBase["_Member"]):
         return merge_histories(histories, complete=self._tracer.is_complete)
 
     def logs(self) -> dict[ReplicaId, MemberLog]:
-        """See Backend."""
         return {id: log for id, member in self.members.items() if (log := member.read_log())}
 
     def object_reports(self) -> ObjectReports:
-        """See BuiltInBackend."""
         for member in self.members.values():
             member.report()
         return self.reports
@@ -149,20 +143,16 @@ class SimulatedBackend(SimulatedBase["_Member"]):
     # --- membership -------------------------------------------------------------------------------
 
     def leader_status(self, timeout_s: float) -> dict[str, Any]:
-        """See BuiltInBackend."""
         reply = self._request(partial(self.admin.core.inspect, None, GetStatus(0)), timeout_s)
         return msgspec.msgpack.decode(reply.status, type=dict[str, Any])
 
     def change_members(self, action: Action, based_on: Index, timeout_s: float) -> None:
-        """See BuiltInBackend."""
         self._request(partial(self.admin.core.change_members, action, based_on), timeout_s)
 
     def avoid(self, id: ReplicaId) -> None:
-        """See BuiltInBackend."""
         self.admin.core.routing.suspect(id)
 
     def create(self, id: ReplicaId) -> AddLearner:
-        """See BuiltInBackend."""
         member = self.members[id] = _Member(id, Duty.ALL, self)
         member.bootstrap(Configuration((), 1))
         self.network.add(member)

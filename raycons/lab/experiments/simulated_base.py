@@ -95,17 +95,14 @@ class SimulatedBase[P: Process](ABC):
 
     @property
     def now(self) -> float:
-        """See Backend."""
         return self.world.now
 
     @property
     def down(self) -> set[ReplicaId]:
-        """See Backend."""
         return {id for id, member in self.members.items() if not member.running}
 
     @property
     def paused(self) -> set[ReplicaId]:
-        """See Backend."""
         return {id for id, member in self.members.items() if member.paused}
 
     def run(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
@@ -135,33 +132,27 @@ class SimulatedBase[P: Process](ABC):
         return self.now
 
     def restart(self, id: ReplicaId) -> float:
-        """See Backend."""
         self.members[id].start()
         return self.now
 
     def pause(self, id: ReplicaId) -> float:
-        """See Backend."""
         self.members[id].pause()
         return self.now
 
     def resume(self, id: ReplicaId) -> float:
-        """See Backend."""
         self.members[id].resume()
         return self.now
 
     def slow_disk(self, id: ReplicaId, delay_s: float) -> float:
-        """See Backend."""
         self._disk_delays_s[id] = delay_s
         self.members[id].disk.restart_sync()
         return self.now
 
     def set_links(self, links: Links) -> float:
-        """See Backend."""
         self.network.set_links(links)
         return self.now
 
     def leadership(self) -> Leadership:
-        """See Backend."""
         if not self.spec.has_leader:
             return Leadership(0, self._connections[0].leader if self._connections else 0)
         return max(self._leaders(), default=Leadership())
@@ -171,12 +162,10 @@ class SimulatedBase[P: Process](ABC):
         """The running members that consider themselves leaders."""
 
     def calls(self, now: float) -> list[Call]:
-        """See Backend."""
         return self._workload.snapshot(now)
 
     @property
     def dropped(self) -> int:
-        """See Backend."""
         return self._workload.dropped
 
     def idle(self, now: float) -> list[Period]:
@@ -184,11 +173,9 @@ class SimulatedBase[P: Process](ABC):
         return []
 
     def placement(self) -> dict[ReplicaId, Placement]:
-        """See Backend."""
         return {}
 
     def messages(self) -> MessageCounts:
-        """See Backend."""
         return self.sent.copy()
 
     def close(self) -> None:  # noqa: B027 - only some have something to close

@@ -243,7 +243,6 @@ class Host:
     # For the node. A mistake raises at once, so that the traceback has the user's line.
 
     def send(self, to: str | Iterable[str], kind: str, fields: dict[str, Any]) -> None:
-        """See `Node.send`."""
         receivers = [to] if isinstance(to, str) or not hasattr(to, "__iter__") else list(to)
         for member in receivers:
             if member not in self._members:
@@ -270,7 +269,6 @@ class Host:
             raise storm_error(f"a storm of messages: one call sent more than {MAX_SENDS:,}")
 
     def set_timer(self, name: str, seconds: float, fields: dict[str, Any]) -> None:
-        """See `Node.set_timer`."""
         check_handler(self._protocol, "timer", name, tuple(fields))
         delay_s = seconds if type(seconds) is float else real_number(seconds)
         if delay_s is None or not 0 <= delay_s < math.inf:
@@ -281,7 +279,6 @@ class Host:
         self.timers[name] = self._effects.timers[name] = self._now + delay_s
 
     def cancel_timer(self, name: str, fields: dict[str, Any]) -> None:
-        """See `Node.cancel_timer`."""
         check_handler(self._protocol, "timer", name, tuple(fields), partial=True)
         for key in [key for key in self.timers if timer_name(key) == name]:
             if fields.items() <= self._timer_fields.get(key, {}).items():
@@ -300,7 +297,6 @@ class Host:
         self._effects.replies.append(Reply(request.id, result, refused))
 
     def decide(self, slot: Any, value: Any) -> None:
-        """See `Node.decide`."""
         try:
             hash(slot)
         except TypeError:
@@ -308,7 +304,6 @@ class Host:
         self._effects.decisions.append(copy_value((slot, value)))
 
     def announce(self, role: object, term: Any) -> None:
-        """See `Node.announce`."""
         if not isinstance(role, str):
             raise NodeError(f'a role must be a string such as "leader", not {role!r}')
         if (role, term) != self._announced:

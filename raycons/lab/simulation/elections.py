@@ -79,7 +79,6 @@ class UniformTimer(ElectionTimer):
     """Draws every timeout from the whole range, even for the first follower."""
 
     def draw_timeouts(self, is_first: bool) -> float:
-        """See ElectionTimer."""
         return super().draw_timeouts(is_first=False)
 
 
@@ -87,7 +86,6 @@ class WithUniformTimeouts(RaftReplica):
     """Draws its timeouts as in the paper."""
 
     def new_timer(self, random: Random) -> ElectionTimer:
-        """See ReplicaState."""
         return UniformTimer(self.settings, random)
 
 

@@ -26,36 +26,28 @@ class LocatedTransport:
         self._emulator.set_links(links.for_clients())
 
     def connected(self, member: ReplicaId) -> None:
-        """See ClientHandler."""
         event = partial(self._handler.connected, member)
         self._emulator.connection_event((member, self.home), event)
 
     def lost(self, member: ReplicaId) -> None:
-        """See ClientHandler."""
         self._emulator.connection_event((member, self.home), partial(self._handler.lost, member))
 
     def received(self, member: ReplicaId, message: Any) -> None:
-        """See ClientHandler."""
         event = partial(self._handler.received, member, message)
         self._emulator.message((member, self.home), event)
 
     def send(self, member: ReplicaId, message: Any) -> None:
-        """See ClientTransport."""
         self._emulator.message((self.home, member), partial(self._transport.send, member, message))
 
     def why_unreachable(self, member: ReplicaId) -> str | None:
-        """See ClientTransport."""
         return self._transport.why_unreachable(member)
 
     def flush(self) -> None:
-        """See ClientTransport."""
         self._transport.flush()
 
     def update_addresses(self, addresses: Mapping[ReplicaId, Address]) -> None:
-        """See ClientTransport."""
         self._transport.update_addresses(addresses)
 
     async def close(self) -> None:
-        """See ClientTransport."""
         self._emulator.close()
         await self._transport.close()

@@ -91,12 +91,10 @@ class ExperimentRunner(EngineRunner):
         await super()._halt()
 
     def send(self, to: PeerId, message: Any) -> None:
-        """See EngineRunner."""
         count_message(self.sent, self._id, to, message)
         super().send(to, message)
 
     def connected(self, peer: PeerId, greeting: Greeting) -> None:
-        """See EngineRunner."""
         event = partial(super().connected, peer, greeting)
         self._emulator.connection_event((peer, self._id), event)
 
@@ -105,6 +103,5 @@ class ExperimentRunner(EngineRunner):
         self._emulator.connection_event((peer, self._id), partial(super().lost, peer))
 
     def received(self, sender: PeerId, group: int, message: Any) -> None:
-        """See EngineRunner."""
         event = partial(super().received, sender, group, message)
         self._emulator.message((sender, self._id), event)

@@ -108,7 +108,6 @@ class AwaitedCall[T](BlockingCall[T]):
         return self.outcome()
 
     def finished(self, task: asyncio.Task[T]) -> None:
-        """See ThreadWaiter."""
         super().finished(task)
         self._ended.set_result(None)
 

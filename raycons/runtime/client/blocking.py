@@ -107,7 +107,6 @@ class BlockingClient(NotPicklable):
         return loop.run(call(client))
 
     def submit(self, operation: AnyOperation, timeout_s: float | None) -> Any:
-        """See `AsyncClient.submit`."""
         client, loop = self._connected()
         seconds = self._direct_timeout_s(timeout_s)
         if not seconds:

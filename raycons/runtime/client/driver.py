@@ -109,17 +109,14 @@ class ClientDriver(NotPicklable):
     # --- events from the transport ----------------------------------------------------------------
 
     def connected(self, member: PeerId) -> None:
-        """See ClientHandler."""
         self._begin_turn()
         self._core.connected(member, self._now)
 
     def lost(self, member: PeerId) -> None:
-        """See ClientHandler."""
         self._begin_turn()
         self._core.lost(member, self._now)
 
     def received(self, member: PeerId, message: Any) -> None:
-        """See ClientHandler."""
         if type(message) is ArchiveNews:
             self._archive_news(message)
         elif self._turn_begun:

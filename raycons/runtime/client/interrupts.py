@@ -114,7 +114,6 @@ class DirectAcquisition[T]:
         self.undo = partial(loop.call_soon_threadsafe, _undo, self._begun, withdraw)
 
     def run(self) -> T:
-        """See Acquisition."""
         result = self._attempt()
         if result is not None:
             return result

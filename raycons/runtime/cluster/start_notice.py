@@ -56,7 +56,6 @@ class StartNotice:
             del _notices[self._cluster]
 
     def note(self, what: str, now: float) -> None:
-        """See `waits_for`."""
         if what != self._step[0]:
             self._step = what, now
 

@@ -233,7 +233,6 @@ class Engine:
         self._service.connected(client)
 
     def client_disconnected(self, client: ClientId, died: bool = False) -> None:
-        """See GroupEngine."""
         self._service.disconnected(client, died)
 
     def handle_client(self, client: ClientId, message: Any, now: float) -> bool:
@@ -254,11 +253,9 @@ class Engine:
         self._service.update_addresses(addresses)
 
     def all_connected(self, now: float) -> None:
-        """See GroupEngine."""
         self.replica.all_connected(now)
 
     def connection_lost(self, peer: ReplicaId, now: float) -> None:
-        """See GroupEngine."""
         self.replica.connection_lost(peer, now)
         self._service.connection_lost(peer)
 
@@ -288,7 +285,6 @@ class Engine:
         return self.replica.pending or bool(self._applier.waiting)
 
     def tick(self, now: float) -> None:
-        """See GroupEngine."""
         self.replica.tick(now)
         if now >= self._due.due_at:
             self._due.step(now)
@@ -299,7 +295,6 @@ class Engine:
             self._timeout_check.step(now)
 
     def next_deadline(self) -> float:
-        """See GroupEngine."""
         return min(
             self.replica.next_deadline(),
             self._proposals.linger.until,
@@ -312,12 +307,10 @@ class Engine:
 
     @property
     def is_leader(self) -> bool:
-        """See GroupEngine."""
         role: str = self.replica.role
         return role == "leader"
 
     def end_of_turn(self, now: float) -> None:
-        """See GroupEngine."""
         self._proposals.step(now)
         for effect in self.replica.drain(now):
             _PERFORM[type(effect)](self, effect, now)
@@ -505,7 +498,6 @@ class Engine:
 
     @property
     def needed_peers(self) -> Collection[ReplicaId]:
-        """See GroupEngine."""
         return self.replica.needed_peers
 
     def status(self, now: float) -> dict[str, Any]:

@@ -65,7 +65,6 @@ class ProxyEngine:
         self._ports.respond(client, LeaderHint(0, 0, ()))
 
     def client_disconnected(self, client: ClientId, died: bool = False) -> None:
-        """See GroupEngine."""
         self._clients.discard(client)
 
     def handle_client(self, client: ClientId, message: Any, now: float) -> bool:
@@ -79,7 +78,7 @@ class ProxyEngine:
         return True
 
     def update_addresses(self, addresses: Addresses) -> None:
-        """See GroupEngine."""
+        pass
 
     def all_connected(self, now: float) -> None:
         """See GroupEngine: a proxy does not campaign."""
@@ -92,15 +91,13 @@ class ProxyEngine:
         return self.proxy.pending
 
     def tick(self, now: float) -> None:
-        """See GroupEngine."""
+        pass
 
     def next_deadline(self) -> float:
-        """See GroupEngine."""
         return self.proxy.next_deadline()
 
     @property
     def is_leader(self) -> bool:
-        """See GroupEngine."""
         return False
 
     @property
@@ -114,7 +111,6 @@ class ProxyEngine:
         return (owner_of(self.proxy.ballot),)
 
     def end_of_turn(self, now: float) -> None:
-        """See GroupEngine."""
         for send in self.proxy.drain(now):
             self._ports.send(send.to, send.message)
         if self.configuration is not self._header.configuration:
@@ -142,10 +138,9 @@ class ProxyEngine:
         """See GroupEngine: it has no log."""
 
     def shutdown(self) -> None:
-        """See GroupEngine."""
+        pass
 
     def status(self, now: float) -> dict[str, Any]:
-        """See GroupEngine."""
         proxy = self.proxy
         return {
             "id": self.identity.id,

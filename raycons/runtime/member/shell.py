@@ -207,7 +207,6 @@ class EngineRunner:
     # --- requests of the engine (EnginePorts) -----------------------------------------------------
 
     def send(self, to: PeerId, message: Any) -> None:
-        """See EnginePorts."""
         self._messages_sent += len(unbundled(message))
         if self._recorder is not None:
             self._recorder.sent(to, message)
@@ -215,7 +214,6 @@ class EngineRunner:
             self._transport.send(to, GROUP, message)
 
     def respond(self, client: ClientId, message: Any) -> None:
-        """See EnginePorts."""
         probe = self._probe
         if probe is not None and type(message) is Answer:
             if message.request == probe[1] and client == probe[0]:
@@ -225,15 +223,12 @@ class EngineRunner:
             self._transport.respond(client, GROUP, message)
 
     def buffered_bytes(self, client: ClientId) -> int:
-        """See EnginePorts."""
         return 0 if self._transport is None else self._transport.buffered_bytes(client)
 
     def is_connected(self, client: ClientId) -> bool:
-        """See EnginePorts."""
         return self._transport is not None and self._transport.is_connected(client)
 
     def flush(self) -> None:
-        """See EnginePorts."""
         if self._transport is not None:
             self._transport.flush()
 
@@ -243,7 +238,6 @@ class EngineRunner:
         os.sched_yield()
 
     def sync(self, number: int) -> None:
-        """See EnginePorts."""
         self._asked_sync = number
         self._syncer.request(number)
 
@@ -499,7 +493,6 @@ class EngineRunner:
 
     @property
     def is_disk_exhausted(self) -> bool:
-        """See GroupDiskSpace."""
         return self._room.is_exhausted
 
     def may_delete(self, size_bytes: int) -> bool:

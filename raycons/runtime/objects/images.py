@@ -88,10 +88,10 @@ class Names(Protocol):
     """The code that an image refers to; see `MemberCode`."""
 
     @property
-    def keys(self) -> Mapping[type, str]: ...  # noqa: D102
-    def lookup(self, key: str) -> Any: ...  # noqa: D102
-    def is_copy(self, code: Any) -> bool: ...  # noqa: D102
-    def is_imported(self, kind: type) -> bool: ...  # noqa: D102
+    def keys(self) -> Mapping[type, str]: ...
+    def lookup(self, key: str) -> Any: ...
+    def is_copy(self, code: Any) -> bool: ...
+    def is_imported(self, kind: type) -> bool: ...
 
 
 class SnapshotError(Exception):
@@ -187,7 +187,6 @@ class ImagePickler(names.ValuePickler):
         self._sampled: Counter[type] = Counter()
 
     def reduce_code(self, part: Any) -> Any:
-        """See CodePickler."""
         is_class = isinstance(part, type)
         if not is_class and (named := self._naming(part)) is not None:
             self.names.add(named[0])
@@ -215,7 +214,6 @@ class ImagePickler(names.ValuePickler):
         return next(((key, depth) for depth, each in enumerate(chain) if each is code), None)
 
     def reducer_for(self, part: Any) -> Callable[[Any], Any] | None:
-        """See CodePickler."""
         reduce = self._reducer_for(part)
         if not is_array(part):
             return reduce

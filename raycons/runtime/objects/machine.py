@@ -110,20 +110,16 @@ class ObjectMachine(JournalingMachine):
         self.lifecycle.advance()
 
     def readiness(self) -> Readiness:
-        """See Machine."""
         return self.is_ready
 
     def user_code(self) -> UserCode:
-        """See Machine."""
         return self
 
     def note_role(self, term: int, *, is_leader: bool) -> None:
-        """See UserCode."""
         self._is_leader = is_leader
         self.copy.timers.note_term(term)
 
     def distrust_queries(self) -> None:
-        """See UserCode."""
         self.queries.isolated.distrust_all()
 
     @property
@@ -269,7 +265,6 @@ class ObjectMachine(JournalingMachine):
 
     @property
     def has_timers(self) -> bool:
-        """See UserCode."""
         return self._current_timers() is not None
 
     def next_due_us(self, time_us: int) -> int | None:
@@ -350,17 +345,14 @@ class ObjectMachine(JournalingMachine):
         return _encode([outcome])
 
     def cancel_poll(self, ticket: Ticket) -> None:
-        """See Machine."""
         self._waiters.remove(ticket)
         super().cancel_poll(ticket)
 
     def poller_disconnected(self, ticket: Ticket) -> tuple[int, bytes] | None:
-        """See Machine."""
         self._waiters.remove(ticket)
         return super().poller_disconnected(ticket)
 
     def check_waiters(self, now: float) -> float:
-        """See UserCode."""
         if not self._waiters.in_use:
             return math.inf
         if not self.lifecycle.advance() or self.copy.instance is None:
@@ -370,13 +362,11 @@ class ObjectMachine(JournalingMachine):
         return self._waiters.check(self.copy.instance, now)
 
     def woken_tickets(self) -> Sequence[Ticket]:
-        """See Machine."""
         return [*super().woken_tickets(), *self._waiters.take_woken()]
 
     # --- queries ----------------------------------------------------------------------------------
 
     def note_time(self, time_us: int) -> None:
-        """See UserCode."""
         self.queries.time_us = time_us
 
     def query(self, data: bytes) -> bytes:
@@ -388,7 +378,6 @@ class ObjectMachine(JournalingMachine):
         return self.queries.answer(data, unless=FetchResult) if self.can_serve else b""
 
     def query_later(self, data: bytes, reply: Notify) -> None:
-        """See UserCode."""
         self.queries.answer_later(data, reply)
 
     def status(self) -> dict[str, Any]:

@@ -44,7 +44,6 @@ class ValuePickler(CodePickler):
         self._by_name = by_name
 
     def reducer_for(self, part: Any) -> Callable[[Any], Any] | None:
-        """See CodePickler."""
         kind = type(part)
         if not issubclass(kind, CODE):
             reject_reference(part)
@@ -59,7 +58,6 @@ class ValuePickler(CodePickler):
         return super().reducer_for(part)
 
     def reduce_code(self, part: Any) -> Any:
-        """See CodePickler."""
         if isinstance(part, type) and (key := self._key_for(part)) is not None:
             return _named, (key,)
         return super().reduce_code(part)

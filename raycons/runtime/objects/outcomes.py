@@ -31,7 +31,6 @@ class CallerClasses(ClassTable):
     file = ""  # of the main program that installed the class
 
     def find(self, key: str) -> type | None:
-        """See ClassTable."""
         module, _, name = key.partition(":")
         own = find_class(module, name, self.file)
         return own if isinstance(own, type) else _received(module, name) or super().find(key)

@@ -84,7 +84,6 @@ class Unpickler(pickle.Unpickler):
     """Finds classes also if their file was the main program, and is not here, or vice versa."""
 
     def find_class(self, module: str, name: str) -> Any:
-        """See pickle.Unpickler."""
         found = (
             find_class(module, name) if module == MAIN or _is_main_program_file(module) else None
         )

@@ -119,7 +119,6 @@ class FunctionCodec[V]:
             raise self._encode_error(value, error) from error
 
     def decode(self, data: bytes) -> V:
-        """See ValueCodec."""
         try:
             try:
                 return self._decode(data)
@@ -158,7 +157,6 @@ class PickleCodec(FunctionCodec[Any]):
     """The codec for nearly every object, which stops as soon as the value is too large."""
 
     def encode(self, value: Any, most_bytes: float = math.inf) -> bytes:
-        """See FunctionCodec."""
         try:
             return dumps_with_references(value, most_bytes)
         except PickleTooLong:
@@ -188,7 +186,6 @@ class LosslessCodec[V](FunctionCodec[V]):
         self._kept = kept
 
     def encode(self, value: Any, most_bytes: float = math.inf) -> bytes:
-        """See FunctionCodec."""
         try:
             data = self._encode(value)
         except Exception as error:  # a user's encoder may raise anything

@@ -33,11 +33,9 @@ class TolerantCodec:
         self.canonical = self._codec.canonical
 
     def encode(self, value: Any) -> bytes:
-        """See ValueCodec."""
         return value.data if type(value) is Unreadable else self._codec.encode(value)
 
     def decode(self, data: bytes) -> Any:
-        """See ValueCodec."""
         try:
             return self._codec.decode(data)
         except Exception as error:  # noqa: BLE001 - a user's codec may raise anything

@@ -46,11 +46,10 @@ class NullMachine:
         raise NotImplementedError("this replica has no state")
 
     def long_poll(self, ticket: Ticket, data: bytes) -> bytes | None:
-        """See `query`."""
         raise NotImplementedError("this replica has no state")
 
     def delay_poll(self, ticket: Ticket) -> None:
-        """See Machine."""
+        pass
 
     def cancel_poll(self, ticket: Ticket) -> None:
         """See Machine: no question waits here."""
@@ -63,15 +62,14 @@ class NullMachine:
         """See Machine: no client relies on this replica."""
 
     def note_leader(self, term: int) -> None:
-        """See Machine."""
+        pass
 
     is_resuming = False
 
     def leader_changed(self) -> None:
-        """See Machine."""
+        pass
 
     def keep_alive_command(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
-        """See Machine."""
         return None
 
     def woken_tickets(self) -> Sequence[Ticket]:
@@ -85,11 +83,9 @@ class NullMachine:
     has_urgent_work = False
 
     def next_due_us(self, time_us: int) -> int | None:
-        """See Machine."""
         return None
 
     def liveness(self) -> Live:
-        """See Machine."""
         return _never_live
 
 

@@ -50,7 +50,6 @@ class FaultyStore:
         return self._open.begin_sync()
 
     def end_sync(self, error: OSError | None = None) -> None:
-        """See `FileSyncable`."""
         assert self._open is not None
         self._open.end_sync(error)
 

@@ -238,13 +238,11 @@ class RocksStore:
             raise self._fail(error) from error
 
     def begin_sync(self) -> list[int] | None:
-        """See `FileSyncable`."""
         if self._failure is not None:
             raise self._repeat_error()
         return self._log.begin_sync()
 
     def end_sync(self, error: OSError | None = None) -> None:
-        """See `FileSyncable`."""
         if self._failure is not None:
             raise self._repeat_error()
         if error is not None:
@@ -265,7 +263,6 @@ class RocksStore:
         return self._log.position
 
     def view(self, *, fatal: bool = True) -> RocksView:
-        """See `Store`."""
         if self._failure is not None:
             raise self._repeat_error()
         try:

@@ -135,15 +135,12 @@ class ActorMemberTransport:
         self.clients.respond(client, group, message)
 
     def buffered_bytes(self, client: ClientId) -> int:
-        """See `MemberTransport`."""
         return self.clients.buffered_bytes(client)
 
     def is_connected(self, client: ClientId) -> bool:
-        """See `MemberTransport`."""
         return False
 
     def flush(self) -> None:
-        """See `MemberTransport`."""
         self._common.turn.flush()
 
     def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:

@@ -143,7 +143,6 @@ class ActorClients:
             channel.mailbox.put(frame)
 
     def buffered_bytes(self, client: ClientId) -> int:
-        """See `MemberTransport`."""
         state = self._clients.get(client)
         return 0 if state is None else state.channel.mailbox.buffered_bytes(state.stream)
 
@@ -340,7 +339,6 @@ class WithActorClients:
             self._transport.respond(client, group, message)
 
     def buffered_bytes(self, client: ClientId) -> int:
-        """See `MemberTransport`."""
         return self.clients.buffered_bytes(client) + self._transport.buffered_bytes(client)
 
     async def close(self) -> None:

@@ -36,25 +36,21 @@ class DeferredClientTransport:
         """See ClientTransport; the chosen one's method replaces this."""
 
     def why_unreachable(self, member: PeerId) -> str | None:
-        """See ClientTransport."""
         return None if self._chosen is None else self._chosen.why_unreachable(member)
 
     def flush(self) -> None:
         """As `send`."""
 
     def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:
-        """See ClientTransport."""
         if self._chosen is not None:
             self._chosen.update_addresses(addresses)
 
     async def dial_blocking(self, member: PeerId, timeout_s: float) -> BlockingConnection | None:
-        """See `BlockingDialer`."""
         chosen: object = self._chosen
         if isinstance(chosen, BlockingDialer):
             return await chosen.dial_blocking(member, timeout_s)
         return None
 
     async def close(self) -> None:
-        """See ClientTransport."""
         if self._chosen is not None:
             await self._chosen.close()

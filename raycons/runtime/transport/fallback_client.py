@@ -60,12 +60,10 @@ class FallbackClientTransport:
     # --- ClientTransport --------------------------------------------------------------------------
 
     def send(self, member: PeerId, message: Any) -> None:
-        """See `ClientTransport`."""
         way = self._calls if member in self._by_call else self._sockets
         way.send(member, message)
 
     def flush(self) -> None:
-        """See `ClientTransport`."""
         self._sockets.flush()
         if self._by_call:
             self._calls.flush()
@@ -90,12 +88,10 @@ class FallbackClientTransport:
         await self._sockets.close()
 
     def why_unreachable(self, member: PeerId) -> str | None:
-        """See `ClientTransport`."""
         by_call = self._calls.why_unreachable(member) if member in self._called else None
         return by_call or self._sockets.why_unreachable(member)
 
     async def dial_blocking(self, member: PeerId, timeout_s: float) -> BlockingConnection | None:
-        """See `BlockingDialer`."""
         if isinstance(self._sockets, BlockingDialer):
             return await self._sockets.dial_blocking(member, timeout_s)
         return None
@@ -185,9 +181,7 @@ class _TransportHandler:
         self.received = handler.received  # without a detour, because messages are frequent
 
     def connected(self, member: PeerId) -> None:
-        """See ClientHandler."""
         self._opened(member)
 
     def lost(self, member: PeerId) -> None:
-        """See ClientHandler."""
         self._ended(member)

@@ -159,7 +159,6 @@ class TcpMemberTransport:
         connection.send(kind, group, body)
 
     def buffered_bytes(self, client: ClientId) -> int:
-        """See `MemberTransport`."""
         connection = self._clients.get(client)
         return 0 if connection is None else connection.buffered_bytes
 
@@ -168,7 +167,6 @@ class TcpMemberTransport:
         return client in self._clients and not (self.gate.closed and self.gate.separates(CLIENTS))
 
     def flush(self) -> None:
-        """See `MemberTransport`."""
         self.common.turn.flush()
 
     def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:

@@ -51,7 +51,6 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
         self._reducers: dict[type, Callable[[Any], Any] | None] = {}
 
     def reducer_override(self, part: Any) -> Any:
-        """See pickle.Pickler."""
         try:
             reduce = self._reducers[type(part)]
         except KeyError:

@@ -36,7 +36,6 @@ class EtcdLedger(Ledger):
         self._compacted = False
 
     async def write(self, cluster: AsyncCluster, client: int) -> bool:
-        """See Ledger."""
         writer, client = client, self._clients[client]
         done = await super().write(cluster, client)
         if self.outcomes[client][-1] == UNKNOWN:

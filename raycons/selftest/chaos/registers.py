@@ -48,7 +48,6 @@ class RegisterLedger(Ledger):
     """The clients' record of their writes and the outcomes."""
 
     def __init__(self, clients: int, prefix: str = "") -> None:
-        """See Ledger."""
         super().__init__(clients, prefix)
         self.tallies: list[list[int]] = [[] for _ in range(clients)]
 

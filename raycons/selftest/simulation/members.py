@@ -147,7 +147,6 @@ class VirtualMember(MemberProcess):
         return forgotten
 
     def change_clock(self, rate: float, forward_s: float) -> None:
-        """See MemberProcess."""
         if self.is_leader:
             self._invariants.time.on_clock_jump(forward_s)
         super().change_clock(rate, forward_s)
@@ -295,7 +294,6 @@ class VirtualMember(MemberProcess):
         original(context, now)
 
     def send(self, to: ReplicaId, message: Any) -> None:
-        """See EnginePorts."""
         self._invariants.on_sent(self.id, to, message)
         self._request_ids.on_sent(self.incarnation, message)
         kind = type(message)
@@ -310,12 +308,10 @@ class VirtualMember(MemberProcess):
         super().send(to, message)
 
     def sync(self, number: int) -> None:
-        """See EnginePorts."""
         self._mirror.on_write_submitted(number, self.disk.batches_written)
         super().sync(number)
 
     def event(self, name: str, fields: dict[str, Any]) -> None:
-        """See EnginePorts."""
         if name == "snapshot-installed":
             self._image.on_installed()
         super().event(name, fields)

@@ -86,15 +86,13 @@ class Sessions(KeyValue):
         return self.step
 
     def requires(self, op: Operation) -> Any:
-        """See Model."""
         return SEVERAL
 
     def leads_to(self, op: Operation) -> Any:
-        """See Model."""
         return SEVERAL
 
     def states(self, ops: Sequence[Operation]) -> None:
-        """See Model."""
+        pass
 
     def shown(self, state: State) -> str:
         """The value, and how many writes each client has seen."""

@@ -54,7 +54,6 @@ class Progress:
 
     @property
     def condition(self) -> str:
-        """See the contract."""
         return "repeat" if self.beyond else "pipeline"
 
     def held(self, first: Index) -> Index:

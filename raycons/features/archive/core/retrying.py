@@ -31,11 +31,9 @@ class Retrying:
         self._timeout_s = None
 
     async def get(self, name: str) -> bytes | None:
-        """See Bucket."""
         return await self._repeat(lambda: self._bucket.get(name))
 
     async def put(self, name: str, content: bytes) -> None:
-        """See Bucket."""
         await self._repeat(lambda: self._bucket.put(name, content))
 
     async def create(self, name: str, content: bytes) -> bool:
@@ -43,15 +41,12 @@ class Retrying:
         return await self._repeat(lambda: self._bucket.create(name, content))
 
     async def list(self, folder: str = "") -> Sequence[Listed]:
-        """See Bucket."""
         return await self._repeat(lambda: self._bucket.list(folder))
 
     async def delete(self, names: Sequence[str]) -> None:
-        """See Bucket."""
         await self._repeat(lambda: self._bucket.delete(names))
 
     def prefetch(self, objects: Sequence[Listed]) -> None:
-        """See Bucket."""
         self._bucket.prefetch(objects)
 
     async def _repeat[T](self, request: Callable[[], Awaitable[T]]) -> T:

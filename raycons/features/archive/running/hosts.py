@@ -102,7 +102,6 @@ class RayHosts:
     # --- the disks --------------------------------------------------------------------------------
 
     async def resume(self, fallback: Fallback) -> Disks | None:
-        """See Hosts."""
         request = self._request
         if not await call_in_thread(running_members, self._name):
             await set_aside_older(self._name, request.settings.path, await self._look())
@@ -181,21 +180,18 @@ class RayHosts:
         return await inspect_hosts(self._name, replace(settings, path=paths.pop()))
 
     async def resumed(self) -> Members:
-        """See Hosts."""
         assert self._cluster_spec is not None
         self.progress = Progress("writes the archive", total_bytes=0)
         self.source = await open_source(self._cluster_spec, self._tasks)
         return Members(self.source, encode_settings(self._cluster_spec.settings).decode())
 
     async def keep(self, claim: Claim) -> None:
-        """See Hosts."""
         assert self.source is not None
         actors, link = self.source.actors, self._next_link(claim)
         ids = [id for id, said in (await actors.statuses()).items() if _is_serving(said)]
         await asyncio.gather(*(actors.keep_link(id, link) for id in ids))
 
     async def set_aside(self) -> None:
-        """See Hosts."""
         await _answer(self._request.supervisor.halt.remote())
         if self.source is not None:
             await self.source.client.close()
@@ -208,7 +204,6 @@ class RayHosts:
     # --- new members ------------------------------------------------------------------------------
 
     def sink(self) -> Scratch:
-        """See Hosts."""
         path = self._request.settings.path
         parent = (Path(path) if path else default_root()) / self._name
         remove_leftovers(parent)
@@ -216,7 +211,6 @@ class RayHosts:
         return self._scratch
 
     async def found(self, claim: Claim, *, is_loaded: bool) -> Members:
-        """See Hosts."""
         import ray
 
         request, settings = self._request, self._request.settings
@@ -272,11 +266,9 @@ class RayHosts:
         return owner.token == self.own_token or liveness.has_died_here(owner.token)
 
     def waits(self, owner: Claim) -> None:
-        """See Hosts."""
         self.progress = Progress(f"waits for its run on {owner.hostname} to end")
 
     def claimed(self, claim: Claim) -> None:
-        """See Hosts."""
         self.progress = Progress()
         self.former_urls = {each.url for each in (self._owner, self.link) if each} - {claim.url}
         if self._owner is not None:
@@ -284,7 +276,6 @@ class RayHosts:
         self._on_claim(claim)
 
     def reads(self, done_bytes: int, total_bytes: int) -> None:
-        """See Hosts."""
         self.progress = Progress("reads the archive", done_bytes, total_bytes)
 
 

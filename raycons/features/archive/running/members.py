@@ -49,7 +49,6 @@ class ClusterSource:
         self._ahead: deque[asyncio.Task[BackupChunk]] = deque()  # the next pieces, in order
 
     async def tail(self, after: Index, max_bytes: int) -> LogTail:
-        """See Source."""
         said = await self.client.inspect(archive=ReadLog(after, max_bytes), timeout_s=READ_S)
         return msgspec.convert(said, LogTail)
 
@@ -91,7 +90,6 @@ class ClusterSource:
         return piece
 
     async def wait(self, seconds: float, beyond: Index) -> None:
-        """See Source."""
         if self.wanted <= beyond:
             self._is_wanted.clear()
             await _set_within(self._is_wanted, seconds)
@@ -101,7 +99,6 @@ class ClusterSource:
         self._is_wanted.set()
 
     def progressed(self) -> None:
-        """See Source."""
         for news in self._news.values():
             news.set()
 

@@ -113,7 +113,6 @@ class ArchiverProcess:
         return self._run is None and not self._is_rejoining and not self._turn.locked()
 
     async def next_piece(self) -> tuple[bytes, bool]:
-        """See `RayHosts.next_piece`."""
         if self._hosts is None:
             raise ClusterError("the archiver restarted while reading the archive")
         return await self._hosts.next_piece()
@@ -332,7 +331,6 @@ class ArchiverProcess:
             return Ending(superseded or blocked_reason, is_superseded=bool(superseded))
 
     async def destroy(self, url: str, token: str | None, timeout_s: float) -> bool:
-        """See `destroy_archive`."""
         async with self._turn:
             return await destroy_archive(self._name, url, token, timeout_s, self._offered)
 

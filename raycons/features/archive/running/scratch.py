@@ -63,7 +63,6 @@ class Scratch:
         await self.run(self._open, snapshot.base)
 
     async def add(self, pieces: Sequence[bytes]) -> None:
-        """See Sink."""
         await self.run(self.replay.add, pieces)
 
     async def apply(self, entries: Sequence[Entry]) -> None:

@@ -24,19 +24,15 @@ class Tasks:
         return boottime()
 
     def date(self) -> float:
-        """See Runtime."""
         return time.time()
 
     def random(self) -> int:
-        """See Runtime."""
         return secrets.randbits(62) + 1
 
     async def sleep(self, seconds: float) -> None:
-        """See Runtime."""
         await asyncio.sleep(seconds)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        """See Runtime."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._ended)

@@ -54,11 +54,9 @@ class Cloud(Prefetching):
         return await self._do("read", lambda store: _download(store, name))
 
     async def put(self, name: str, content: bytes) -> None:
-        """See Bucket."""
         await self._do("written", lambda store: _upload(store, name, content, "overwrite"))
 
     async def create(self, name: str, content: bytes) -> bool:
-        """See Bucket."""
 
         async def create(store: Any) -> bool:
             with contextlib.suppress(AlreadyExistsError, PreconditionError):
@@ -69,7 +67,6 @@ class Cloud(Prefetching):
         return await self._do("written", create)
 
     async def list(self, folder: str = "") -> Sequence[Listed]:
-        """See Bucket."""
 
         async def collect(store: Any) -> Sequence[Listed]:
             pages = _unless_stalled(obstore.list(store, folder or None))
@@ -78,7 +75,6 @@ class Cloud(Prefetching):
         return await self._do("listed", collect)
 
     async def delete(self, names: Sequence[str]) -> None:
-        """See Bucket."""
 
         async def delete(store: Any) -> None:
             try:

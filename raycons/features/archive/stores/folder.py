@@ -51,19 +51,15 @@ class Folder(Prefetching):
         return await self._do("read", self._read, self._root / name)
 
     async def put(self, name: str, content: bytes) -> None:
-        """See Bucket."""
         await self._do("written", self._replace, self._root / name, content)
 
     async def create(self, name: str, content: bytes) -> bool:
-        """See Bucket."""
         return await self._do("written", self._create, self._root / name, content)
 
     async def list(self, folder: str = "") -> Sequence[Listed]:
-        """See Bucket."""
         return await self._do("listed", self._list, folder)
 
     async def delete(self, names: Sequence[str]) -> None:
-        """See Bucket."""
         await self._do("cleaned up", self._delete, [self._root / name for name in names])
 
     async def _do[T](self, what: str, work: Callable[..., T], *arguments: object) -> T:

@@ -22,14 +22,12 @@ class Prefetching:
         raise NotImplementedError
 
     def prefetch(self, objects: Sequence[Listed]) -> None:
-        """See Bucket."""
         for _, task in self._ahead.values():
             task.cancel()
         self._expected, self._ahead = deque(objects), {}
         self._read_ahead()
 
     async def get(self, name: str) -> bytes | None:
-        """See Bucket."""
         if name not in self._ahead:
             return await self._get(name)
         _, task = self._ahead.pop(name)

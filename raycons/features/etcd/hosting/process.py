@@ -88,12 +88,10 @@ class GatewayProcess:
         self._task = asyncio.get_running_loop().create_task(self._serve())
 
     async def report(self) -> GatewayReport:
-        """See `EtcdGateway`."""
         await self._decided.wait()
         return GatewayReport(os.getpid(), self._problem)
 
     async def reload(self) -> str:
-        """See `EtcdGateway`."""
         async with self._reloading:
             if _read_files(self._settings) == self._files:
                 return ""
@@ -107,7 +105,6 @@ class GatewayProcess:
             return ""
 
     async def close(self) -> None:
-        """See `EtcdGateway`."""
         async with self._reloading:
             await self._stop()
 

@@ -122,7 +122,7 @@ class BaseCall(abc.ABC):
 
     @abc.abstractmethod
     def send(self, message: bytes) -> None:
-        """See `Call`."""
+        pass
 
     @abc.abstractmethod
     def _send_status(self, status: Status) -> None:
@@ -151,30 +151,25 @@ class BaseCall(abc.ABC):
             self._listener = None if self.ended else listener
 
     def reply(self, message: bytes) -> None:
-        """See `Call`."""
         self.send(message)
         self.end()
 
     def end(self, status: Status = OK) -> None:
-        """See `Call`."""
         if not self.ended:
             self._release()
             self._send_status(status)
 
     @property
     def congested(self) -> bool:
-        """See `Call`."""
         return not self.ended and self._exchange.congested
 
     async def drained(self) -> None:
-        """See `Call`."""
         while self.congested:
             if self._drained is None:
                 self._drained = asyncio.Event()
             await self._drained.wait()
 
     def pause(self) -> None:
-        """See `Call`."""
         self._paused = True
 
     def resume(self) -> None:
@@ -184,26 +179,22 @@ class BaseCall(abc.ABC):
             self._defer()
 
     def feed(self, data: bytes, last: bool) -> None:
-        """See `BodyReader`."""
         self._buffer += data
         self._input_ended = last
         self._deliver()
 
     def on_writable(self) -> None:
-        """See `BodyReader`."""
         if self._drained is not None:
             self._drained.set()
             self._drained = None
 
     def abandon(self) -> None:
-        """See `BodyReader`."""
         if not self.ended:
             on_cancel = self.on_cancel
             self._release()
             _notify(on_cancel)
 
     def check_timeouts(self, now: float) -> None:
-        """See `BodyReader`."""
         limit_s = self._calls.limits.request_s
         if self._paused or self._input_ended or (self.serving and not self._buffer):
             self._incomplete_since = None

@@ -129,7 +129,6 @@ class Connection(asyncio.Protocol):
         self._flush_due = self._ending = self._half_closed = self._gone = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """See `asyncio.Protocol`."""
         self._transport = cast(asyncio.Transport, transport)
         if not self._connections.admit(self):
             self._abort()
@@ -138,7 +137,6 @@ class Connection(asyncio.Protocol):
         keep_alive(transport.get_extra_info("socket"), idle_s=60, interval_s=10, probes=6)
 
     def data_received(self, data: bytes) -> None:
-        """See `asyncio.Protocol`."""
         if self._ending:
             self._discarded_bytes += len(data)
             if self._discarded_bytes > _LINGER_BYTES:
@@ -167,7 +165,6 @@ class Connection(asyncio.Protocol):
         self.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """See `asyncio.Protocol`."""
         self._ending = self._gone = True
         self._connections.remove(self)
         self._connections.held_bytes -= self.held_bytes
@@ -176,24 +173,20 @@ class Connection(asyncio.Protocol):
             session.close()
 
     def pause_writing(self) -> None:
-        """See `asyncio.Protocol`."""
         if self._session is not None:
             self._session.set_blocked(True)
 
     def resume_writing(self) -> None:
-        """See `asyncio.Protocol`."""
         if self._session is not None:
             self._session.set_blocked(False)
 
     @property
     def busy(self) -> bool:
-        """See `HttpSession`."""
         session = self._session
         return session is not None and (session.busy or self._transport.get_write_buffer_size() > 0)
 
     @property
     def largest_reply_bytes(self) -> int:
-        """See `HttpSession`."""
         return self._session.largest_reply_bytes if self._session is not None else 0
 
     def close(self) -> None:

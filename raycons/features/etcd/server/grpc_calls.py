@@ -31,7 +31,6 @@ class GrpcCall(BaseCall):
     __slots__ = ()
 
     def feed(self, data: bytes, last: bool) -> None:
-        """See `BodyReader`."""
         size = len(data) - 5
         if (
             last
@@ -50,7 +49,6 @@ class GrpcCall(BaseCall):
             super().feed(data, last)
 
     def reply(self, message: bytes) -> None:
-        """See `Call`."""
         if self._responded:
             super().reply(message)
         elif not self.ended:
@@ -58,7 +56,6 @@ class GrpcCall(BaseCall):
             self._exchange.respond(_RESPONSE, len(message).to_bytes(5) + message, _OK_TRAILERS)
 
     def send(self, message: bytes) -> None:
-        """See `Call`."""
         if self.ended:
             return
         if not self._responded:

@@ -44,14 +44,12 @@ class Http1:
         self._incomplete_since: float | None = None
 
     def receive(self, data: bytes) -> None:
-        """See `HttpSession`."""
         if data and not self.closed:
             self._parser.receive_data(data)
             self._unparsed_bytes += len(data)
             self._parse()
 
     def data_to_send(self) -> bytes:
-        """See `HttpSession`."""
         self._parse()
         parts, size = list[bytes | memoryview](), 0
         while self._output and (self.closed or (size < _TURN_BYTES and not self._blocked)):
@@ -71,18 +69,15 @@ class Http1:
         return b"".join(parts)
 
     def set_blocked(self, blocked: bool) -> None:
-        """See `HttpSession`."""
         self._blocked = blocked
         self._wake()
 
     def close(self) -> None:
-        """See `HttpSession`."""
         self.closed = True
         self._abandon()
         self._wake()
 
     def check_timeouts(self, now: float) -> None:
-        """See `HttpSession`."""
         if self.reader is not None:
             self.reader.check_timeouts(now)
         elif self._in_head and self._incomplete_since is None:
@@ -97,34 +92,28 @@ class Http1:
 
     @property
     def held_bytes(self) -> int:
-        """See `HttpSession`."""
         head_bytes = self._limits.header_bytes if self._in_head else self._head_bytes
         return head_bytes + self._kept_bytes + self._unparsed_bytes + self._output_bytes
 
     @property
     def largest_reply_bytes(self) -> int:
-        """See `HttpSession`."""
         return self._output_bytes if self.reader is None else 0
 
     @property
     def busy(self) -> bool:
-        """See `HttpSession`."""
         return bool(self._output) or (self.reader is not None and self.reader.serving)
 
     @property
     def wants_input(self) -> bool:
-        """See `HttpSession`."""
         return self._unparsed_bytes <= _UNPARSED_BYTES
 
     def respond(self, response: ResponseHead, body: bytes, trailers: bytes = b"") -> None:
-        """See `HttpExchange`."""
         length = "content-length", str(len(body))
         self.begin(response._replace(fields=(*response.fields, length)))
         self.write(body)
         self.finish()
 
     def begin(self, response: ResponseHead) -> None:
-        """See `HttpExchange`."""
         status, fields = response.status, [(name.title(), text) for name, text in response.fields]
         if status != 200 and self._parser.their_state in (h11.SEND_BODY, h11.ERROR):
             fields.append(("Connection", "close"))  # the rest of the request will not be read
@@ -133,12 +122,10 @@ class Http1:
         )
 
     def write(self, data: bytes) -> None:
-        """See `HttpExchange`."""
         if data and not self._head_only:
             self._send(h11.Data(data=data))
 
     def finish(self, trailers: bytes = b"") -> None:
-        """See `HttpExchange`."""
         self.reader = None
         self._head_bytes = self._kept_bytes = 0
         self._paused = False
@@ -146,11 +133,9 @@ class Http1:
 
     @property
     def congested(self) -> bool:
-        """See `HttpExchange`."""
         return self._output_bytes >= CONGESTED_BYTES
 
     def set_buffered(self, size_bytes: int, paused: bool) -> None:
-        """See `HttpExchange`."""
         if self._paused and not paused:
             self._wake()
         self._kept_bytes, self._paused = size_bytes, paused

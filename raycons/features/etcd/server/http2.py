@@ -92,7 +92,6 @@ class Http2:
         self._grant(CONNECTION_WINDOW - DEFAULT_WINDOW)
 
     def receive(self, data: bytes) -> None:
-        """See `HttpSession`."""
         if self.closed:
             return
         if self._rest:
@@ -124,7 +123,6 @@ class Http2:
             self._incomplete_since = None
 
     def data_to_send(self) -> bytes:
-        """See `HttpSession`."""
         streams = self._streams
         streams.send_waiting()
         if self._blocked:
@@ -140,18 +138,15 @@ class Http2:
         return data
 
     def set_blocked(self, blocked: bool) -> None:
-        """See `HttpSession`."""
         self._blocked, self._unread_bytes = blocked, 0
         self._streams.room = 0 if blocked else TURN_BYTES
         self._streams.wake()
 
     def close(self) -> None:
-        """See `HttpSession`."""
         self._streams.send_waiting()
         self._go_away(ErrorCode.NO_ERROR, "")
 
     def check_timeouts(self, now: float) -> None:
-        """See `HttpSession`."""
         self._idle_frames = 0
         self._cancellations = max(0, self._cancellations - self._limits.streams)
         for stream in list(self._streams.open.values()):
@@ -164,7 +159,6 @@ class Http2:
                 self._go_away(ErrorCode.ENHANCE_YOUR_CALM, "a frame takes too long to arrive")
 
     def shed(self, size_bytes: int, spared_bytes: int) -> int:
-        """See `HttpSession`."""
         before = self._streams.held_bytes
         for stream in sorted(self._streams.open.values(), key=lambda each: -each.held_bytes):
             if before - self._streams.held_bytes >= size_bytes:
@@ -177,19 +171,16 @@ class Http2:
 
     @property
     def held_bytes(self) -> int:
-        """See `HttpSession`."""
         held = self._streams.held_bytes + self._decoder.held_bytes + len(self._rest)
         return held + self._limits.header_bytes if self._fragments else held
 
     @property
     def largest_reply_bytes(self) -> int:
-        """See `HttpSession`."""
         streams = self._streams.open.values()
         return max((stream.held_bytes for stream in streams if stream.is_complete), default=0)
 
     @property
     def busy(self) -> bool:
-        """See `HttpSession`."""
         return any(
             each.reader is None or each.reader.serving for each in self._streams.open.values()
         )

@@ -91,14 +91,12 @@ class JsonCall(BaseCall):
             super().start(path)
 
     def feed(self, data: bytes, last: bool) -> None:
-        """See `BodyReader`."""
         if self._unreadable:
             self._exchange.set_buffered(0, False)
         else:
             super().feed(data, last)
 
     def send(self, message: bytes) -> None:
-        """See `Call`."""
         if self.ended:
             return
         text = to_json(self._method.response, message)

@@ -96,7 +96,6 @@ class Stream:
         streams.held_bytes += held_bytes
 
     def respond(self, response: ResponseHead, body: bytes, trailers: bytes = b"") -> None:
-        """See `HttpExchange`."""
         streams, size, stream_id, block = self._streams, len(body), self._id, response.block
         if not body and not trailers:
             streams.emit(encode_frame(HEADERS, END_HEADERS | END_STREAM, stream_id, block))
@@ -120,12 +119,10 @@ class Stream:
             self.finish(trailers)
 
     def begin(self, response: ResponseHead) -> None:
-        """See `HttpExchange`."""
         self.responded = True
         self._streams.emit(encode_frame(HEADERS, END_HEADERS, self._id, response.block))
 
     def write(self, data: bytes) -> None:
-        """See `HttpExchange`."""
         if self._queue:
             self._queue += data
         elif self._consume_window(len(data)):
@@ -138,7 +135,6 @@ class Stream:
         self._streams.wake()
 
     def finish(self, trailers: bytes = b"") -> None:
-        """See `HttpExchange`."""
         self.reader = None
         if self._queue:
             self._trailers = trailers
@@ -152,11 +148,9 @@ class Stream:
 
     @property
     def congested(self) -> bool:
-        """See `HttpExchange`."""
         return self._queue is not None and len(self._queue) >= CONGESTED_BYTES
 
     def set_buffered(self, size_bytes: int, paused: bool) -> None:
-        """See `HttpExchange`."""
         self._count(size_bytes - self._kept_bytes)
         self._kept_bytes, self._paused = size_bytes, paused
         if self.unacknowledged >= STREAM_WINDOW // 4 and self.receiving and not paused:

@@ -53,7 +53,6 @@ class BlockReader(_CachingReader):
     """Reads aligned blocks, and caches the latest. For text, whose shards share header and ends."""
 
     def read(self, offset: int, size: int) -> bytes:
-        """See Reader."""
         skipped = offset % BLOCK_BYTES
         first = offset - skipped
         block = _block(self._file, first, min(BLOCK_BYTES, self._file.size - first))
@@ -76,7 +75,6 @@ class RangeReader(_CachingReader):
             self._fetched = [*pool.map(lambda it: (it[0], Reader.read(self, *it)), wanted)]
 
     def read(self, offset: int, size: int) -> bytes:
-        """See Reader."""
         if offset >= self._tail_at:
             tail = _tail(self._file, self._tail_at, self._file.size - self._tail_at)
             return self._load(tail)[offset - self._tail_at :][:size]

@@ -1,7 +1,5 @@
 """A job over files, for blocking code: `cluster.map_batches`."""
 
-# ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
-
 from typing import Any, NoReturn
 
 from raycons.features.jobs.map_batches.core.format import FailedRow

@@ -65,7 +65,6 @@ class Results:
         return self._rows
 
     def chunks(self) -> Iterator[list[list[Any]]]:
-        """See `text.PlainRows`."""
         lists = pa.schema([it.with_type(with_variable_lists(it.type)) for it in self._schema])
         for table in self._tables():
             for batch in conform(table, lists).to_batches(MAX_CELLS // len(lists) + 1):

@@ -100,7 +100,6 @@ class TerminalDisplay:
         self._line = ""
 
     def draw(self, name: str, progress: Progress) -> None:
-        """See Display."""
         # Slow to import, and most programs never show a bar.
         from rich.cells import cell_len
         from rich.console import Console
@@ -125,15 +124,12 @@ class TerminalDisplay:
         self.unhide()
 
     def hide(self) -> None:
-        """See Display."""
         self._write("\r\x1b[K")
 
     def unhide(self) -> None:
-        """See Display."""
         self._write(f"\r{self._line}\x1b[K{FILL_LINE}")
 
     def persist(self) -> None:
-        """See Display."""
         self._write(f"\r{self._line}\x1b[K\n")
 
     def _write(self, text: str) -> None:
@@ -153,7 +149,6 @@ class NotebookDisplay:
         self._show = handle.display
 
     def draw(self, name: str, progress: Progress) -> None:
-        """See Display."""
         words = format_progress(progress)
         bar = f'<progress value="{_fraction_done(progress):.4f}"></progress>'
         page = f"{html.escape(name)} {bar} {html.escape(words)}"
@@ -176,7 +171,6 @@ class LogDisplay:
         self._last: object = None
 
     def draw(self, name: str, progress: Progress) -> None:
-        """See Display."""
         counts = progress.done, progress.failed
         news = (
             counts,

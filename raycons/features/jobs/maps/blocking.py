@@ -1,7 +1,5 @@
 """Batches for blocking code: `cluster.map` and `cluster.job`."""
 
-# ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
-
 from __future__ import annotations
 
 import contextlib

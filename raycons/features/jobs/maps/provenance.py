@@ -317,7 +317,6 @@ class CodeVersionFence:
         return self._version or _UNKNOWN
 
     async def function(self) -> tuple[str, bytes]:
-        """See `BatchRecords.function`."""
         while True:
             state = await _finished(self._records)
             function = await self._records.function()

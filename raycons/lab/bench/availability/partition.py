@@ -104,38 +104,30 @@ class PartitionedClientTransport:
     # --- ClientTransport --------------------------------------------------------------------------
 
     def send(self, member: PeerId, message: Any) -> None:
-        """See ClientTransport."""
         if member not in self._severed:
             self._inner.send(member, message)
 
     def why_unreachable(self, member: PeerId) -> str | None:
-        """See ClientTransport."""
         return self._inner.why_unreachable(member)
 
     def flush(self) -> None:
-        """See ClientTransport."""
         self._inner.flush()
 
     def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:
-        """See ClientTransport."""
         self._inner.update_addresses(addresses)
 
     async def close(self) -> None:
-        """See ClientTransport."""
         await self._inner.close()
 
     # --- ClientHandler ----------------------------------------------------------------------------
 
     def connected(self, member: PeerId) -> None:
-        """See ClientHandler."""
         self._handler.connected(member)
 
     def lost(self, member: PeerId) -> None:
-        """See ClientHandler."""
         self._handler.lost(member)
 
     def received(self, member: PeerId, message: Any) -> None:
-        """See ClientHandler."""
         if member not in self._severed:
             self._handler.received(member, message)
 

@@ -121,7 +121,6 @@ class Reaper:
         threading.Thread(target=self._watch, args=[lifeline], daemon=True).start()
 
     def add(self, folder: str, cluster: str) -> None:
-        """See `remove_after_driver`."""
         self._leftovers.add((folder, cluster))
 
     def discard(self, folder: str, cluster: str) -> None:

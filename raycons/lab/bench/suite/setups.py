@@ -168,12 +168,10 @@ class ClusterCase(PlannedCase, frozen=True, kw_only=True):
 
     @property
     def group(self) -> Hashable:
-        """See `PlannedCase`."""
         return self.dedicated or self.case.name
 
     @property
     def group_start_s(self) -> float:
-        """See `PlannedCase`."""
         return self.dedicated.start_s if self.dedicated else 0.0
 
 

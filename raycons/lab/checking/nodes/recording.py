@@ -34,7 +34,6 @@ class RecordingCluster(Cluster):
         super().__init__(spec, replicas, seed)
 
     def execute(self, step: Step) -> Effects | None:
-        """See Cluster."""
         self._shared.resume()
         if (effects := super().execute(step)) is not None:
             self._observe(self.steps[-1], effects)

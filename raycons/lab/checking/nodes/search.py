@@ -258,14 +258,12 @@ class NodeSearch:
 
     @captured_prints()
     def reproduces(self, found: NodeCounterexample) -> bool:
-        """See Search."""
         cluster, executed = _replay(found, found._steps)
         expected = found.invariant, found.explanation
         return executed == found._steps and (cluster.violation or ())[:2] == expected
 
     @captured_prints()
     def shrink(self, found: NodeCounterexample) -> NodeCounterexample:
-        """See Search."""
         found = _fold(found)
         if not found._settles:
             found = self._find_shorter_run(found)

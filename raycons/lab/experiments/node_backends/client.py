@@ -56,11 +56,9 @@ class NodeClient:
         self._is_ticking = False
 
     def think_s(self) -> float:
-        """See Connection."""
         return 0.0
 
     def execute(self, call: Call, timeout_s: float, done: Done) -> None:
-        """See Connection."""
         self._attempt(_Operation(call, done, self._scheduler.now + timeout_s))
         self._start_ticking()
 
@@ -81,19 +79,16 @@ class NodeClient:
             self._scheduler.after(RETRY_PAUSE_S, self._tick, None)
 
     def connected(self, member: ReplicaId) -> None:
-        """See ClientHandler."""
         self._connected.add(member)
         self.send(member, Hello(self._number))
         if member == self.home:
             self.prefer(member)
 
     def lost(self, member: ReplicaId) -> None:
-        """See ClientHandler."""
         self._connected.discard(member)
         self._abandon(member)
 
     def received(self, member: ReplicaId, message: ClientReply | Elected) -> None:
-        """See ClientHandler."""
         if isinstance(message, Elected):
             if message.term >= self._term:
                 deposed = self._elected

@@ -54,11 +54,9 @@ class NodeCodec:
     """Implements the transport's `Codec`."""
 
     def encode(self, message: Any) -> tuple[int, bytes]:
-        """See Codec."""
         return 1, _encode(message)
 
     def decode(self, kind: int, body: memoryview | bytes) -> Any:
-        """See Codec."""
         try:
             return _decode(body)
         except msgspec.DecodeError as error:

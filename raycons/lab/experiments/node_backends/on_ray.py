@@ -50,22 +50,18 @@ class RayNodes(RayBase, NodeBackend):
 
     @property
     def has_leader(self) -> bool:
-        """See NodeBackend."""
         return self._spec.has_leader
 
     def leadership(self) -> Leadership:
-        """See Backend."""
         if not self.has_leader:
             self._refresh(self._poll)
         return super().leadership()
 
     def remarks(self) -> list[str]:
-        """See NodeBackend."""
         self._refresh(lambda: self._observe(with_logs=True))
         return sorted(self._remarks)
 
     def with_clients(self, action: Callable[[Sequence[NodeClient], Scheduler], None]) -> None:
-        """See NodeBackend."""
 
         async def call() -> None:
             action(self._clients, LoopScheduler())
@@ -73,13 +69,11 @@ class RayNodes(RayBase, NodeBackend):
         background().run(call())
 
     def move_clients(self, homes: Sequence[ReplicaId]) -> None:
-        """See NodeBackend."""
         for client, transport, home in zip(self._clients, self._transports, homes, strict=True):
             if isinstance(transport, LocatedTransport):
                 client.home = transport.home = home
 
     def set_links(self, links: Links) -> float:
-        """See Backend."""
         for client in self._clients:
             client.delays_s = links.delays_s
         return super().set_links(links)

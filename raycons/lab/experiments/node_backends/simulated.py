@@ -60,20 +60,17 @@ class SimulatedNodes(SimulatedBase["_Process"], NodeBackend):
         self._start_clients(self.clients)
 
     def run(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
-        """See Backend."""
         for member in self.members.values():
             member.history()
         with self._running_handlers():
             return super().run(seconds, until)
 
     def restart(self, id: ReplicaId) -> float:
-        """See Backend."""
         self._remarks |= self.members[id].runner.host.remarks()
         with self._running_handlers():
             return super().restart(id)
 
     def resume(self, id: ReplicaId) -> float:
-        """See Backend."""
         with self._running_handlers():
             return super().resume(id)
 
@@ -88,34 +85,28 @@ class SimulatedNodes(SimulatedBase["_Process"], NodeBackend):
             self._remarks |= shared.remarks()
 
     def remarks(self) -> list[str]:
-        """See NodeBackend."""
         for member in self.members.values():
             self._remarks |= member.runner.host.remarks()
         return sorted(self._remarks.values())
 
     def with_clients(self, action: Callable[[Sequence[NodeClient], Scheduler], None]) -> None:
-        """See NodeBackend."""
         action(self.clients, self)
 
     def move_clients(self, homes: Sequence[ReplicaId]) -> None:
-        """See NodeBackend."""
         self.network.locate_clients(homes)
         for client, home in zip(self.clients, homes, strict=True):
             client.home = home
 
     def set_links(self, links: Links) -> float:
-        """See Backend."""
         for client in self.clients:
             client.delays_s = links.delays_s
         return super().set_links(links)
 
     @property
     def has_leader(self) -> bool:
-        """See NodeBackend."""
         return self.spec.has_leader
 
     def leadership(self) -> Leadership:
-        """See Backend."""
         if not self.has_leader and any(each.runner.has_led for each in self.members.values()):
             self.spec = self.spec._replace(has_leader=True)
         return super().leadership()
@@ -136,7 +127,6 @@ class SimulatedNodes(SimulatedBase["_Process"], NodeBackend):
         return len(self.agreement.decided)
 
     def events(self, *, messages: bool) -> list[Event]:
-        """See Backend."""
         histories = [member.history() for member in self.members.values()]
         return merge_histories(
             histories if messages else without_messages(histories), complete=False

@@ -64,7 +64,6 @@ class Disk:
     # --- the store's contract ---------------------------------------------------------------------
 
     def get(self, space: Space, key: bytes) -> bytes | None:
-        """See Store."""
         if self._rotten:
             self._verify(space, key)
         return self._content.get(space, key)
@@ -72,12 +71,10 @@ class Disk:
     def scan(
         self, space: Space, start: bytes, end: bytes, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """See Store."""
         pairs = self._content.scan(space, start, end, reverse=reverse)
         return self._verify_each(space, pairs) if self._rotten else pairs
 
     def write(self, batch: Batch) -> None:
-        """See Store."""
         if self.full:
             raise StoreFull("no space left on the simulated disk")
         if self._writes_left >= 0:
@@ -105,12 +102,10 @@ class Disk:
         """See Store; there is nothing to wait for here."""
 
     def view(self, *, fatal: bool = True) -> StoreView:
-        """See Store."""
         view = self._content.view()
         return VerifyingView(view, self._verify_each) if self._rotten else view
 
     def size_bytes(self, spaces: Iterable[Space] = Space) -> int:
-        """See Store."""
         return self._content.size_bytes(spaces)
 
     def close(self) -> None:
@@ -315,11 +310,9 @@ class VerifyingView:
         self._verified = verified
 
     def scan(self, space: Space, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """See StoreView."""
         return self._verified(space, self._view.scan(space, start, end))
 
     def close(self) -> None:
-        """See StoreView."""
         self._view.close()
 
 

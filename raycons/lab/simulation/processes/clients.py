@@ -120,7 +120,6 @@ class ClientProcess:
         self._network.on_died(self.id)
 
     def on_message(self, source: EndpointId, message: Any) -> None:
-        """See Endpoint."""
         self.world.log_event("deliver", source, "->", self.id, message)
         self.core.received(source, message, self.now)
         self.end_turn()
@@ -132,12 +131,10 @@ class ClientProcess:
         return greeting is not None and greeting.id == peer and peer in self._known
 
     def connected(self, peer: EndpointId, greeting: Greeting | None) -> None:
-        """See Endpoint."""
         self.core.connected(peer, self.now)
         self.end_turn()
 
     def disconnected(self, peer: EndpointId) -> None:
-        """See Endpoint."""
         self.core.lost(peer, self.now)
         self.end_turn()
 

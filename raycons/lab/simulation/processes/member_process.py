@@ -282,7 +282,6 @@ class MemberProcess:
 
     @property
     def greeting(self) -> Greeting:
-        """See Endpoint."""
         return self._greeting
 
     def admits(self, peer: EndpointId, greeting: Greeting | None) -> bool:
@@ -299,7 +298,6 @@ class MemberProcess:
         return reason is None
 
     def connected(self, peer: EndpointId, greeting: Greeting | None) -> None:
-        """See Endpoint."""
         if greeting is None:
             client = self._next_client
             self._next_client += 1
@@ -311,7 +309,6 @@ class MemberProcess:
             self._handle_or_defer(self._record_peer, greeting)
 
     def disconnected(self, peer: EndpointId) -> None:
-        """See Endpoint."""
         if peer > 0:
             id = replica_at(peer)
             if self._peers.get(id) == peer:
@@ -370,7 +367,6 @@ class MemberProcess:
     # --- events -----------------------------------------------------------------------------------
 
     def on_message(self, source: EndpointId, message: Any) -> None:
-        """See Endpoint."""
         self._world.log_event("deliver", source, "->", self.address, message)
         if source > 0:
             if source not in self._closed:
@@ -455,12 +451,10 @@ class MemberProcess:
     # --- calls from the engine (EnginePorts) ------------------------------------------------------
 
     def send(self, to: ReplicaId, message: Any) -> None:
-        """See EnginePorts."""
         self.sent[type(message)] += 1
         self._network.send(self.address, self._peers.get(to, to), message)
 
     def respond(self, client: ClientId, message: Any) -> None:
-        """See EnginePorts."""
         endpoint = self._endpoints.get(client)
         if endpoint is not None:
             self._network.send(self.address, endpoint, message)
@@ -471,22 +465,19 @@ class MemberProcess:
         return CLIENT_BYTES if is_full else 0
 
     def is_connected(self, client: ClientId) -> bool:
-        """See EnginePorts."""
         endpoint = self._endpoints.get(client)
         return endpoint is not None and not self._network.is_blocked(self.address, endpoint)
 
     def flush(self) -> None:
-        """See EnginePorts."""
+        pass
 
     def flush_and_yield(self) -> None:
-        """See EnginePorts."""
+        pass
 
     def sync(self, number: int) -> None:
-        """See EnginePorts."""
         self._asked_sync = number
         self.disk.request_sync(number, partial(self._became_durable, self.incarnation))
 
     def event(self, name: str, fields: dict[str, Any]) -> None:
-        """See EnginePorts."""
         self._world.log_event(name, f"{self}", fields)
         self._counted(name, fields)

@@ -42,11 +42,9 @@ class FirstAttempt:
         self._futures: list[Future[Any]] = []  # of its operations, once the loop has adopted it
 
     def elapsed_s(self) -> float:
-        """See SentOperation."""
         return 0.0 if self.command is None else boottime() - self.command.sent_at
 
     def submit(self, place: int, operation: Coordination, timeout_s: float, then: Callback) -> None:
-        """See SentOperation."""
         command = self.command
         if command is not None and command.number:
             self._futures = self._futures or self._manager.adopt(command, timeout_s)

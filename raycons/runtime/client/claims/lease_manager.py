@@ -117,15 +117,12 @@ class LeaseManager:
     # --- LeaseEnvironment -------------------------------------------------------------------------
 
     def now(self) -> float:
-        """See LeaseEnvironment."""
         return boottime()
 
     def call_later(self, seconds: float, call: Callable[[], None]) -> None:
-        """See LeaseEnvironment."""
         call_later(self.loop, seconds, call)
 
     def submit(self, operation: Coordination, timeout_s: float, then: Callback) -> None:
-        """See LeaseEnvironment."""
         if self.direct.has_missed_call:
             self.direct.has_missed_call = False
             self._client.direct.note_missed_call()
@@ -137,7 +134,6 @@ class LeaseManager:
         self.follow(done, then)
 
     def ask(self, question: Question, then: Callback) -> None:
-        """See LeaseEnvironment."""
         try:
             done = self._client.begin_question(question).done
         except RayconsError as error:
@@ -146,12 +142,10 @@ class LeaseManager:
         done.add_done_callback(lambda done: then(_outcome(done)))
 
     def report_held_leases(self, leases: tuple[int, ...]) -> None:
-        """See LeaseEnvironment."""
         with contextlib.suppress(ClusterLost):
             self._client.report_held_leases(msgspec.msgpack.encode(leases))
 
     def grace_s(self) -> float:
-        """See LeaseEnvironment."""
         return GRACE_S
 
 

@@ -304,7 +304,6 @@ class CommandCall(Call):
         self.payload = _encode(command)
 
     def message(self, request: RequestId) -> Submit:
-        """See Call."""
         return Submit(request, self._machine, self.payload)
 
 
@@ -366,7 +365,6 @@ class CommandBatch(Call):
         self.payload = _encode(command)
 
     def message(self, request: RequestId) -> Submit:
-        """See Call."""
         return Submit(request, self._machine, self.payload, self._freeing)
 
 
@@ -394,7 +392,6 @@ class ReadBatch(Call):
         self.payload = _encode([pending.operation for pending in operations])
 
     def message(self, request: RequestId) -> Read:
-        """See Call."""
         return Read(request, self._machine, self.level, self.payload)
 
     def after(self, answered: int, settings: ClientSettings) -> ReadBatch:
@@ -415,11 +412,9 @@ class LongPoll(Call):
         self.payload = _encode((pending.operation,))
 
     def message(self, request: RequestId) -> Read:
-        """See Call."""
         return Read(request, self._machine, AWAITED, self.payload)
 
     def expects_fast_reply(self) -> bool:
-        """See Call."""
         return False
 
 
@@ -436,11 +431,9 @@ class MembershipCall(Call):
         self._based_on = based_on
 
     def message(self, request: RequestId) -> ChangeMembership:
-        """See Call."""
         return ChangeMembership(request, self._based_on, self._action)
 
     def is_idempotent(self) -> bool:
-        """See Call."""
         return self.unresolved == 0
 
 
@@ -461,7 +454,6 @@ class StatusCall(Call):
         self._asked = asked
 
     def message(self, request: RequestId) -> GetStatus:
-        """See Call."""
         return msgspec.structs.replace(self._asked, request=request)
 
     def retries_on_timeout(self) -> bool:
@@ -469,5 +461,4 @@ class StatusCall(Call):
         return not self._asked.digest and self.expects_fast_reply()
 
     def expects_fast_reply(self) -> bool:
-        """See Call."""
         return type(self._asked.archive) not in (AwaitArchived, AwaitSync)

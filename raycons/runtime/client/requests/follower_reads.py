@@ -175,12 +175,10 @@ class SessionReadBatch(ReadBatch):
         self.shortfalls: dict[PeerId, str] = {}  # why each member refused
 
     def message(self, request: RequestId) -> Read:
-        """See Call."""
         max_lag_s = self.bound.max_lag_s
         return Read(request, self._machine, self.level, self.payload, self.revision, max_lag_s)
 
     def after(self, answered: int, settings: ClientSettings) -> ReadBatch:
-        """See ReadBatch."""
         rest = [pending for pending in self.operations[answered:] if pending.done is not None]
         return SessionReadBatch(rest, self.bound, self.revision, settings)
 

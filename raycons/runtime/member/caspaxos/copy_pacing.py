@@ -55,14 +55,12 @@ class PacedCopier(RegisterCopier):
         self._paused = False
 
     def resume(self, now: float) -> None:
-        """See RegisterCopier."""
         self._paused = False
         failed, self._failed = self._failed & self._left, set()
         self._copy(failed, now)
         super().resume(now)
 
     def ask(self, acceptor: ReplicaId) -> None:
-        """See RegisterCopier."""
         if not self._paused:
             super().ask(acceptor)
 

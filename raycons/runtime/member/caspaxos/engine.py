@@ -107,14 +107,12 @@ class RegisterTransition:
         self._registry = registry
 
     def change(self, value: bytes, erased: Stamp, round: int, requests: Sequence[Any]) -> Change:
-        """See Transition."""
         if type(requests[0]) is Reconfigure:
             return Change(*reconfigure(value, list(requests)))
         update = self._registry.change(value, erased, round, requests)
         return Change(update.value, update.deleted, update.outcomes)
 
     def look(self, value: bytes, requests: Sequence[Any]) -> Sequence[Any]:
-        """See Transition."""
         return self._registry.look(value, requests)
 
 
@@ -201,7 +199,6 @@ class RegisterEngine:
     # --- events -----------------------------------------------------------------------------------
 
     def receive(self, sender: ReplicaId, message: Any, now: float) -> bool:
-        """See GroupEngine."""
         if type(message) is not Bundle:
             self.messages_ignored += 1
         else:
@@ -210,15 +207,12 @@ class RegisterEngine:
         return True
 
     def client_connected(self, client: ClientId) -> None:
-        """See GroupEngine."""
         self._service.connected(client)
 
     def client_disconnected(self, client: ClientId, died: bool = False) -> None:
-        """See GroupEngine."""
         self._service.disconnected(client)
 
     def handle_client(self, client: ClientId, message: Any, now: float) -> bool:
-        """See GroupEngine."""
         match message:
             case Submit():
                 self._service.submit(client, message, now)
@@ -258,7 +252,6 @@ class RegisterEngine:
         self._ports.respond(client, StatusReply(message.request, _encode(status)))
 
     def update_addresses(self, addresses: Addresses) -> None:
-        """See GroupEngine."""
         self._service.update_addresses(addresses)
 
     def all_connected(self, now: float) -> None:
@@ -269,7 +262,6 @@ class RegisterEngine:
         self._service.peer_lost(peer)
 
     def durable(self, number: int, now: float) -> bool:
-        """See GroupEngine."""
         self._durable = max(self._durable, number)
         self._syncs.durable(number, now)
         held = self._held
@@ -281,7 +273,6 @@ class RegisterEngine:
         return bool(self._own or self._out or self.proposer.pending)
 
     def tick(self, now: float) -> None:
-        """See GroupEngine."""
         self.proposer.sync_s = max(self._syncs.last_s, self._service.probes.sync_s(now))
         self.proposer.tick(now)
         self.collector.tick(now)
@@ -296,7 +287,6 @@ class RegisterEngine:
             self._tombstones.collect(self.configuration, now)
 
     def next_deadline(self) -> float:
-        """See GroupEngine."""
         if self._backlog.last_write <= self._durable:
             return 0.0
         return min(
@@ -313,7 +303,6 @@ class RegisterEngine:
         return True
 
     def end_of_turn(self, now: float) -> None:
-        """See GroupEngine."""
         self._drain(now)
         self._flush()  # messages leave before the write
         written = self._number
@@ -524,7 +513,6 @@ class RegisterEngine:
     # --- status -----------------------------------------------------------------------------------
 
     def status(self, now: float) -> dict[str, Any]:
-        """See GroupEngine."""
         configuration = self.configuration
         voter = self.id in configuration.electors
         return {

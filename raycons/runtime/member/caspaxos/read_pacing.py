@@ -47,11 +47,9 @@ class ReadPacer(AnswerPacer[PendingRead]):
     _reserved_bytes = 0
 
     def has_room(self, client: ClientId) -> bool:
-        """See AnswerPacer."""
         return self._reserved_bytes < RESERVED_BYTES and super().has_room(client)
 
     def resume(self, now: float) -> None:
-        """See AnswerPacer."""
         if self._reserved_bytes < RESERVED_BYTES:
             super().resume(now)
         else:

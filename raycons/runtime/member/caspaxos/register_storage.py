@@ -101,7 +101,6 @@ class RegisterStorage:
     # --- registers --------------------------------------------------------------------------------
 
     def get(self, key: Key) -> Register | None:
-        """See Registers."""
         if key in self._changed:
             return self._changed[key]
         cached = self._cached.get(key)
@@ -130,12 +129,10 @@ class RegisterStorage:
         return self._store.get(Space.HISTORY, self._prefix + key) is not None
 
     def put(self, key: Key, register: Register) -> None:
-        """See Registers."""
         self._changed[key] = register
         self.traffic_bytes += len(register.value)
 
     def erase(self, key: Key) -> None:
-        """See Registers."""
         self._changed[key] = None
 
     def keys(self, after: Key) -> Iterator[Key]:

@@ -72,7 +72,6 @@ class ObjectUpkeep:
             engine.propose(_command(Skip(id)), now)
 
     def _report(self, engine: Engine, now: float) -> None:
-        """See `peer_copies`."""
         machine, copies = self._machine, engine.peer_copies
         machine.queries.note_version()
         version = (isolated := machine.queries.isolated).version
@@ -99,7 +98,6 @@ class ObjectUpkeep:
             engine.replica.transfer(copies.substitute, now)  # it refuses a learner
 
     def _look_ahead(self, engine: Engine, now: float) -> None:
-        """See `objects.process.skips`."""
         host = self._host
         if not (engine.has_joined if host.is_joining else host.stops):
             return

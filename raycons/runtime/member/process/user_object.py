@@ -65,5 +65,4 @@ class UserObject:
                     await woken.wait()
 
     def propose_skip(self, shell: EngineRunner, id: int) -> None:
-        """See ObjectUpkeep."""
         shell.run(partial(self._upkeep.propose_skip, cast(Engine, shell.engine), id))

@@ -59,7 +59,6 @@ class Linger:
             self.min_commands, self.share = REPLICA_MIN_COMMANDS, REPLICA_SHARE
 
     def set_load(self, load: float) -> None:
-        """See GroupEngine."""
         self._busy = load >= (LOW_LOAD if self._busy else HIGH_LOAD)
         if not self._busy:
             self._target = 0.0

@@ -133,7 +133,6 @@ class ReplicaService(ClientService):
         yield from super().in_flight()
 
     def count_in_flight(self) -> int:
-        """See ClientService."""
         return len(self._forwarded) + super().count_in_flight()
 
     def _change_members(self, client: ClientId, message: ChangeMembership, now: float) -> None:
@@ -300,7 +299,6 @@ class PeersAsClients:
         self.buffered_bytes = ports.buffered_bytes
 
     def respond(self, client: ClientId, message: Any) -> None:
-        """See EnginePorts."""
         if client < 0:
             self._ports.send(-client, message)
         else:

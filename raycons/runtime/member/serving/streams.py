@@ -83,22 +83,18 @@ class StateStreams:
         return self._read_at if wanting else NEVER
 
     def request_snapshot(self, asked: StreamSnapshot, now: float) -> None:
-        """See `SnapshotTransfers.request`."""
         self.snapshots.request(asked, now)
         self.in_use = True
 
     def begin_backup(self, client: ClientId, asked: Read, now: float) -> None:
-        """See `Backups.begin_backup`."""
         self.backups.begin_backup(client, asked, now)
         self.in_use = True
 
     def request_digest(self, client: ClientId, request: int) -> None:
-        """See `Digests.request`."""
         self.digests.request(client, request)
         self.in_use = True
 
     def announce_digest(self, client: ClientId, index: Index) -> CheckProgress:
-        """See `AnnouncedDigests.announce`."""
         self.in_use = True
         return self.announced.announce(client, index)
 

@@ -108,7 +108,6 @@ class KernelSyncer:
         loop.add_reader(context.fileno, self._on_completion)
 
     def request(self, number: int) -> None:
-        """See `Syncer`."""
         self._requested = number
         self._wanted = True
         if self._began is None and not self._over:
@@ -120,7 +119,6 @@ class KernelSyncer:
             time.sleep(0)
 
     def take_durations(self) -> list[float]:
-        """See `Syncer`."""
         taken, self._durations = self._durations, []
         return taken
 

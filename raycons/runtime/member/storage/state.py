@@ -149,7 +149,6 @@ class WriteBehindState:
     # --- for state machines -----------------------------------------------------------------------
 
     def get(self, table: Table, key: bytes) -> bytes | None:
-        """See State."""
         if table:
             return self._superseded(key)
         value = self._current.get(key, _ABSENT)
@@ -192,7 +191,6 @@ class WriteBehindState:
         return self._store.get(SPACES[Table.HISTORY], self._prefix + key)
 
     def put(self, table: Table, key: bytes, value: bytes) -> None:
-        """See State."""
         if table:
             self._history[key] = value
         else:
@@ -200,16 +198,13 @@ class WriteBehindState:
         self._open_bytes += len(value)
 
     def put_all(self, table: Table, pairs: Mapping[bytes, bytes]) -> None:
-        """See State."""
         (self._history if table else self._current).update(pairs)
         self._open_bytes += sum(map(len, pairs.values()))
 
     def delete(self, table: Table, key: bytes) -> None:
-        """See State."""
         (self._history if table else self._current)[key] = None
 
     def retract(self, table: Table, key: bytes) -> None:
-        """See State."""
         changes = self._history if table else self._current
         if changes.get(key) is not None:
             self._open.retracted.append((table, key))
@@ -224,7 +219,6 @@ class WriteBehindState:
     def scan(
         self, table: Table, start: bytes, end: bytes, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """See State."""
         if start >= end:
             return iter(())
         prefix = self._prefix

@@ -47,10 +47,10 @@ class Syncable(Protocol):
     """The part of a `Store` that a syncer's thread calls."""
 
     def sync(self) -> None:
-        """See `Store`."""
+        pass
 
     def sync_deferred(self) -> None:
-        """See `Store`."""
+        pass
 
 
 class ThreadSyncer:
@@ -76,7 +76,6 @@ class ThreadSyncer:
         self._thread.start()
 
     def request(self, number: int) -> None:
-        """See `Syncer`."""
         if self._waiting_since is None:
             self._waiting_since = boottime()
         self._requested = number
@@ -93,7 +92,6 @@ class ThreadSyncer:
             time.sleep(0)
 
     def take_durations(self) -> list[float]:
-        """See `Syncer`."""
         taken, self._durations = self._durations, []
         return taken
 
@@ -151,7 +149,6 @@ class LoopSyncer:
         self._scheduled = False
 
     def request(self, number: int) -> None:
-        """See `Syncer`."""
         self._newest = number
         if not self._scheduled:
             self._scheduled = True
@@ -165,7 +162,7 @@ class LoopSyncer:
         return []
 
     async def close(self) -> None:
-        """See `Syncer`."""
+        pass
 
     def _report(self) -> None:
         self._scheduled = False

@@ -74,7 +74,6 @@ class BundlePickler(ValuePickler):
         return with_python_version(self.file.getvalue() + data + b"\n# Manifest %d" % len(data))
 
     def reduce_code(self, part: Any) -> Any:
-        """See CodePickler."""
         reduced = super().reduce_code(part)
         if not is_definition(reduced):
             if isinstance(part, ModuleType) and len(reduced) == 3:

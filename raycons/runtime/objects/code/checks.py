@@ -121,7 +121,6 @@ class _WithoutProgram(pickle.Unpickler):
             self.load()
 
     def find_class(self, module: str, name: str) -> Any:
-        """See pickle.Unpickler."""
         if module == MAIN or can_be_copied(module):
             raise pickle.UnpicklingError(f"{module}.{name} can only be imported, not copied")
         return super().find_class(module, name)

@@ -85,7 +85,6 @@ class MemberCode(ClassTable):
                 member_digest(package)
 
     def add(self, bundle: bytes) -> Any:
-        """See ClassTable."""
         known = {at for at, _ in self.variables.items()}
         with self.running():
             contents = super().add(bundle)
@@ -109,7 +108,6 @@ class MemberCode(ClassTable):
         return contents
 
     def load_bundle(self, bundle: bytes) -> Any:
-        """See ClassTable."""
         loaders = self.variables.loaders()
 
         def replace(module: str, name: str) -> Any:
@@ -169,11 +167,9 @@ class MemberCode(ClassTable):
         return is_inside and (kind in self._missing.values() or not needs_definition(kind))
 
     def lookup(self, key: str) -> Any:
-        """See ClassTable."""
         return find_function(key, self.names, self.by_key)
 
     def namespace(self, key: str) -> dict[str, Any]:
-        """See ClassTable."""
         return self.variables.namespaces[key]
 
     def dumps(self, value: Any, *, by_name: bool = False) -> bytes:

@@ -178,44 +178,44 @@ class OrderedSet(_Ordered, set[Any], metaclass=_StandIn):
             self._order = OrderedDict.fromkeys(chain(kept, in_order(set.copy(self))))
         return iter(self._order)
 
-    def add(self, item: Any, /) -> None:  # noqa: D102
+    def add(self, item: Any, /) -> None:
         set.add(self, item)
         if type(self) is not set:
             self._order[item] = None
 
-    def discard(self, item: Any, /) -> None:  # noqa: D102
+    def discard(self, item: Any, /) -> None:
         if item in self:
             OrderedSet.remove(self, item)
 
-    def remove(self, item: Any, /) -> None:  # noqa: D102
+    def remove(self, item: Any, /) -> None:
         set.remove(self, item)
         if type(self) is not set:
             self._order.pop(frozenset(item) if isinstance(item, set) else item, None)
 
-    def pop(self) -> Any:  # noqa: D102
+    def pop(self) -> Any:
         for item in OrderedSet.__iter__(self):
             OrderedSet.remove(self, item)
             return item
         raise KeyError("pop from an empty set")
 
-    def clear(self) -> None:  # noqa: D102
+    def clear(self) -> None:
         set.clear(self)
         self._order.clear()
 
-    def update(self, *others: Iterable[Any]) -> None:  # noqa: D102
+    def update(self, *others: Iterable[Any]) -> None:
         for other in others:
             set.update(self, added := dict.fromkeys(in_order(other)))
             if type(self) is not set:
                 self._order.update(added)
 
-    def difference_update(self, *others: Iterable[Any]) -> None:  # noqa: D102
+    def difference_update(self, *others: Iterable[Any]) -> None:
         for item in [*chain(*others)]:
             OrderedSet.discard(self, item)
 
-    def intersection_update(self, *others: Iterable[Any]) -> None:  # noqa: D102
+    def intersection_update(self, *others: Iterable[Any]) -> None:
         OrderedSet.__init__(self, _Ordered.intersection(self, *others))
 
-    def symmetric_difference_update(self, other: Iterable[Any], /) -> None:  # noqa: D102
+    def symmetric_difference_update(self, other: Iterable[Any], /) -> None:
         OrderedSet.__init__(self, _Ordered.symmetric_difference(self, other))
 
 

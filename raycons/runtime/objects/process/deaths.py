@@ -53,7 +53,6 @@ class DeathRecord:
         words[EXTRA_S] = words[KILLED_AFTER_S] = words[IN_SNAPSHOT] = 0
 
     def stops(self) -> dict[int, StoppedCall]:
-        """See `Host.stops`."""
         return {
             id: each.call
             for id, each in self._suspects.items()
@@ -61,7 +60,6 @@ class DeathRecord:
         }
 
     def note_method(self, name: str) -> None:
-        """See Host."""
         if name != self._method:
             self._method = name
             self._write(_METHOD, name.encode()[: _OLD_SUSPECT - _METHOD - 2])

@@ -94,35 +94,28 @@ class ProcessHost(Host):
         self._deaths.forgive()
 
     def resume(self, id: int) -> None:
-        """See Host."""
         self._deaths.resume(self.stops.pop(id))
 
     def note_dropped(self, id: int) -> None:
-        """See Host."""
         self._deaths.forgive_call(id)
 
     def now(self) -> float:
-        """See Host."""
         return monotonic()
 
     def stamp(self) -> bytes:
-        """See Host."""
         return current_stamp()
 
     def start(self, work: Callable[[], None]) -> None:
-        """See Host."""
         thread = threading.Thread(target=work, name="raycons-object", daemon=True)
         thread.start()
         thread.join(BRIEF_S)
 
     def wait(self, is_done: Callable[[], bool], at_most_s: float = math.inf) -> None:
-        """See Host."""
         deadline = monotonic() + at_most_s
         while not is_done() and monotonic() < deadline:
             sleep(BRIEF_S)
 
     def fork(self, work: forks.Work, *, is_urgent: bool = False) -> forks.Child | None:
-        """See Host."""
 
         def unrecorded() -> Iterator[bytes]:  # the file is about the parent
             self.progress, self._deaths = [0, 0], DeathRecord(map_file(None))
@@ -137,28 +130,23 @@ class ProcessHost(Host):
             return None
 
     def has_user_threads(self) -> bool:
-        """See Host."""
         return any(
             not each.name.startswith(("raycons", "asyncio_", "uvloop_", "Dummy-"))
             for each in {*threading.enumerate()} - self._threads
         )
 
     def shares_database(self) -> bool:
-        """See Host."""
         files = psutil.Process().open_files() if "sqlite3" in sys.modules else ()
         return any(each.path.endswith("-shm") for each in files)
 
     def take_turn(self, *, is_alone: bool) -> None:
-        """See Host."""
         with forks.allow_waiting():
             memory.take_turn(is_alone=is_alone)
 
     def wake(self) -> None:
-        """See Host."""
         self.on_wake()
 
     def overflow_file(self, size_bytes: int) -> IO[bytes] | None:
-        """See Host."""
         folder = self._directory or tempfile.gettempdir()
         if shutil.disk_usage(folder).free < FREE_BYTES + size_bytes:
             return None
@@ -166,7 +154,6 @@ class ProcessHost(Host):
 
     @contextlib.contextmanager
     def snapshot_guard(self) -> Iterator[None]:
-        """See Host."""
         words = self._deaths.words
         words[IN_SNAPSHOT] = 1
         try:
@@ -175,7 +162,6 @@ class ProcessHost(Host):
             words[IN_SNAPSHOT] = words[SNAPSHOT_DEATHS] = 0
 
     def copying(self) -> contextlib.AbstractContextManager[object]:
-        """See Host."""
         return self.garbage.paused()
 
     def whole_object_s(self, stored_bytes: int = 0) -> int:
@@ -184,18 +170,14 @@ class ProcessHost(Host):
         return max(blocks // BLOCKS_PER_S, stored_bytes // STORED_BYTES_PER_S)
 
     def allow(self, extra_s: int) -> None:
-        """See Host."""
         self._deaths.words[watchdog.EXTRA_S] = extra_s
 
     def note_method(self, name: str) -> None:
-        """See Host."""
         self._deaths.note_method(name)
 
     def note_fault(self, error: BaseException) -> None:
-        """See Host."""
         self._deaths.blame(f"it raised {error!r:.300}", MAX_DEATHS)
         self.stops = self._deaths.stops()
 
     def note_garbage(self) -> None:
-        """See Host."""
         self.garbage.is_wanted = True

@@ -53,7 +53,6 @@ class TimerSchedule:
             self._term, self._held_until = term, self._host.now() + HOLD_S
 
     def note_term(self, term: int) -> None:
-        """See `hold`."""
         if term > self._term:
             self._term, self._held_until = term, None
 

@@ -96,7 +96,6 @@ class Rebinding(ClassTable):
         return found
 
     def find_imported(self, key: str) -> type | None:
-        """See ClassTable."""
         return self.find(key)
 
     def owner(self, key: str) -> type | None:
@@ -117,11 +116,9 @@ class Rebinding(ClassTable):
         return contents._replace(changed=changed)
 
     def lookup(self, key: str) -> Any:
-        """See ClassTable."""
         return self._function(key) or self._stale(f"the function {_label(key)}")
 
     def note_renamed(self, value: object, what: str) -> None:
-        """See ClassTable."""
         self._alive.append(value)
         self.changed[id(value)] = what
 

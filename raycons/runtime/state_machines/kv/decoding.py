@@ -33,7 +33,6 @@ class CommandDecoder:
         self._checked: tuple[Txn, Failed | None] | None = None  # its transaction
 
     def prepare(self, command: Command) -> bool:
-        """See Machine."""
         if self._ahead is None or self._ahead[0] != command.index:
             self._checked = None
             try:

@@ -90,7 +90,6 @@ class ExpiryClock:
     # --- this process -----------------------------------------------------------------------------
 
     def note_leader(self, term: int) -> None:
-        """See Machine."""
         self._first_term, self._last_term = self._first_term or term, term
 
     @property

@@ -199,7 +199,6 @@ class LongPolls:
     # --- later answers ----------------------------------------------------------------------------
 
     def long_poll(self, ticket: Ticket, data: bytes) -> bytes | None:
-        """See Machine."""
         waited = self._waiting.get(ticket)
         quiet_until = self._waiting.taken.get(ticket, self._waiting.quiet_until)
         oldest, pin = self._delayed.pop(ticket, None), self._pinned.release(ticket)
@@ -229,7 +228,6 @@ class LongPolls:
         return None
 
     def delay_poll(self, ticket: Ticket) -> None:
-        """See Machine."""
         asked = self._waiting.get(ticket)
         if asked is None:
             self._delayed[ticket] = self._versions.compacted
@@ -239,7 +237,6 @@ class LongPolls:
                 self._pinned.pin(ticket, after)
 
     def cancel_poll(self, ticket: Ticket) -> None:
-        """See Machine."""
         self._delayed.pop(ticket, None)
         self._pinned.release(ticket)
         if ticket not in self._waiting.woken and ticket not in self._waiting.taken:
@@ -259,7 +256,6 @@ class LongPolls:
         return None if end is None else (asked.grace_us, self._encode((end,)))
 
     def woken_tickets(self) -> Sequence[Ticket]:
-        """See Machine."""
         return self._waiting.take_woken()
 
 

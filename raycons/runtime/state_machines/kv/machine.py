@@ -195,7 +195,6 @@ class KeyValueMachine:
         return None
 
     def prepare(self, command: Command) -> bool:
-        """See Machine."""
         return self._reader.prepare(command)
 
     def apply(self, command: Command, tell: Notify | None = None) -> bytes:
@@ -301,11 +300,9 @@ class KeyValueMachine:
         return self._questions.long_poll(ticket, data)
 
     def delay_poll(self, ticket: Ticket) -> None:
-        """See Machine."""
         self._questions.delay_poll(ticket)
 
     def cancel_poll(self, ticket: Ticket) -> None:
-        """See Machine."""
         self._questions.cancel_poll(ticket)
 
     def poller_disconnected(self, ticket: Ticket) -> tuple[int, bytes] | None:
@@ -321,12 +318,10 @@ class KeyValueMachine:
         self._leases.owners.update(client, leases)
 
     def note_leader(self, term: int) -> None:
-        """See Machine."""
         self._expiry_clock.note_leader(term)
 
     @property
     def is_resuming(self) -> bool:
-        """See Machine."""
         if (resumed_us := self._resumed_us) is not None:
             first_us = min(
                 self._leases.next_key_expiry_us(), self._queues.next_expiry_us(resumed_us)
@@ -337,7 +332,6 @@ class KeyValueMachine:
         return self._expiry_clock.may_lag
 
     def leader_changed(self) -> None:
-        """See Machine."""
         self._checkpoints.leader_changed()
         self._etcd.leader_changed()
 
@@ -347,7 +341,6 @@ class KeyValueMachine:
         return None if renewal is None else self._encoder.encode((renewal,))
 
     def woken_tickets(self) -> Sequence[Ticket]:
-        """See Machine."""
         return self._questions.woken_tickets()
 
     def due_command(self, time_us: int) -> bytes | None:

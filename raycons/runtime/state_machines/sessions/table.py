@@ -96,15 +96,12 @@ class SessionTable:
         self._first_end_us = self._earliest_end_us()
 
     def readiness(self) -> Readiness | None:
-        """See Machine."""
         return self._inner.readiness()
 
     def user_code(self) -> UserCode | None:
-        """See Machine."""
         return self._inner.user_code()
 
     def prepare(self, command: Command) -> bool:
-        """See Machine."""
         try:
             asked = self._decode(command.data)
         except msgspec.DecodeError:
@@ -139,42 +136,33 @@ class SessionTable:
         return self._inner.long_poll(ticket, data)
 
     def delay_poll(self, ticket: Ticket) -> None:
-        """See Machine."""
         self._inner.delay_poll(ticket)
 
     def cancel_poll(self, ticket: Ticket) -> None:
-        """See Machine."""
         self._inner.cancel_poll(ticket)
 
     def poller_disconnected(self, ticket: Ticket) -> tuple[int, bytes] | None:
-        """See Machine."""
         due = self._inner.poller_disconnected(ticket)
         return None if due is None else (due[0], self._internal_command(due[1]))
 
     def note_held_leases(self, client: Client, data: bytes) -> None:
-        """See Machine."""
         self._inner.note_held_leases(client, data)
 
     def note_leader(self, term: int) -> None:
-        """See Machine."""
         self._inner.note_leader(term)
 
     @property
     def is_resuming(self) -> bool:
-        """See Machine."""
         return self._inner.is_resuming
 
     def leader_changed(self) -> None:
-        """See Machine."""
         self._inner.leader_changed()
 
     def keep_alive_command(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
-        """See Machine."""
         body = self._inner.keep_alive_command(time_us, reaches)
         return None if body is None else self._internal_command(body)
 
     def woken_tickets(self) -> Sequence[Ticket]:
-        """See Machine."""
         return self._inner.woken_tickets()
 
     def due_command(self, time_us: int) -> bytes | None:
@@ -189,7 +177,6 @@ class SessionTable:
 
     @property
     def has_urgent_work(self) -> bool:
-        """See Machine."""
         return self._inner.has_urgent_work
 
     def next_due_us(self, time_us: int) -> int | None:

@@ -33,11 +33,9 @@ class LimiterWorkload:
         self._permits: list[Permit] = []
 
     async def run(self, stopped: Stopped) -> None:
-        """See `FeatureWorkload`."""
         await asyncio.gather(*(self._call(stopped) for _ in range(CALLERS)))
 
     async def proof(self) -> Proof:
-        """See `FeatureWorkload`."""
         return within_limit(self._permits)
 
     async def clear(self) -> None:

@@ -34,19 +34,16 @@ class MapWorkload:
         self._readings: dict[str, list[list[Result]]] = {}  # by batch; some were interrupted
 
     async def run(self, stopped: Stopped) -> None:
-        """See `FeatureWorkload`."""
         while not stopped():
             await self._finish(f"{self._prefix}{len(self._readings)}", INPUT_S, stopped)
 
     async def proof(self) -> Proof:
-        """See `FeatureWorkload`."""
         deadline = time.monotonic() + FINISH_S
         for name in self._readings:
             await self._finish(name, 0.0, lambda: time.monotonic() > deadline)
         return one_result_each(self._readings)
 
     async def clear(self) -> None:
-        """See `FeatureWorkload`."""
         for name in self._readings:
             await (await self._handle().job(name)).delete()
 

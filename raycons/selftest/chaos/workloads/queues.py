@@ -30,11 +30,9 @@ class QueueWorkload:
         self._unknown: set[int] = set()
 
     async def run(self, stopped: Stopped) -> None:
-        """See `FeatureWorkload`."""
         await asyncio.gather(self._produce(stopped), *(self._work(stopped) for _ in range(WORKERS)))
 
     async def proof(self) -> Proof:
-        """See `FeatureWorkload`."""
         cluster, deadline = self._handle(), time.monotonic() + FINISH_S
         while (await cluster.queue(self._name).items(1)) and time.monotonic() < deadline:
             await self._finish_one()

@@ -66,14 +66,12 @@ class SimulatedBucket:
         self._random = world.random(f"bucket {site}")
 
     async def get(self, name: str) -> bytes | None:
-        """See Bucket."""
         if self._world.now < self.unmounted_until:
             await Pause(0.001)
             return None
         return await self._request(partial(self._objects.get, name))
 
     async def put(self, name: str, content: bytes) -> None:
-        """See Bucket."""
         self._world.log_event("put", self._site, name)
         await self._request(partial(self._objects.put, name, content))
         if self._random.random() < self.flapping:
@@ -102,7 +100,7 @@ class SimulatedBucket:
             await self._request(partial(self._objects.delete, name))
 
     def prefetch(self, objects: Sequence[Listed]) -> None:
-        """See Bucket."""
+        pass
 
     def _visible(self, folder: str) -> Sequence[Listed]:
         listing = (each for each in self._objects.listing() if each.name.startswith(folder))

@@ -43,7 +43,6 @@ class SimulatedDisks:
         self._log: list[Entry] = []
 
     def respond(self, client: int, message: Any) -> None:
-        """See EnginePorts."""
         self.sent.append((client, message))
 
     def image(self) -> SimulatedDisks:

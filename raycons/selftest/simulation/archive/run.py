@@ -79,7 +79,6 @@ class ArchiveRun(PhasedRun):
         self._is_calm = False
 
     def execute(self, seconds: float) -> SeedResult:
-        """See PhasedRun."""
         try:
             return super().execute(seconds)
         finally:

@@ -62,46 +62,37 @@ class Archiver(Process):
         self._copy: list[BackupChunk] = []
 
     def now(self) -> float:
-        """See Runtime."""
         return self.world.now
 
     date = now
 
     def random(self) -> int:
-        """See Runtime."""
         return self._site.random.getrandbits(62) + 1
 
     async def sleep(self, seconds: float) -> None:
-        """See Runtime."""
         await Pause(max(0.0, seconds))
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        """See Runtime."""
         self.start(work)
 
     @property
     def wanted(self) -> int:
-        """See Source."""
         return self._site.wanted
 
     async def tail(self, after: int, max_bytes: int) -> LogTail:
-        """See Source."""
         count = self._site.random.randint(1, 8) if max_bytes else 0
         return (await self._members()).tail(after, count)
 
     async def piece(self, copy: int, number: int) -> BackupChunk:
-        """See Source."""
         disks = await self._members()
         if not number:
             self._copy = disks.copy(copy)
         return self._copy[number]
 
     async def wait(self, seconds: float, beyond: int) -> None:
-        """See Source."""
         await self.sleep(0.0 if self.wanted > beyond else seconds)
 
     def progressed(self) -> None:
-        """See Source."""
         if self.writer is not None:
             self._site.ask(ARCHIVER, GetStatus(0, archive=self.writer.report()))
 
@@ -287,7 +278,6 @@ class Site:
     # --- for `start_run` --------------------------------------------------------------------------
 
     async def resume(self, fallback: Fallback) -> Disks | None:
-        """See Hosts."""
         await Pause(self.random.uniform(0.0, 0.1 if self.disks is None else 1.0))
         if self.disks is None:
             return None
@@ -299,40 +289,32 @@ class Site:
         return Disks(self.disks.uuid, self.disks.link, self.disks.is_whole)
 
     async def resumed(self) -> Members:
-        """See Hosts."""
         return Members(self.archivers[-1], "")
 
     async def keep(self, claim: Claim) -> None:
-        """See Hosts."""
         await Pause(0.01)
         assert self.disks is not None
         self.disks.link = _link(claim)
         self.disks.guard.keep(self.disks.link, self.world.now)
 
     async def set_aside(self) -> None:
-        """See Hosts."""
         self.events["disks set aside"] += 1
         self.disks = None
 
     def sink(self) -> Site:
-        """See Hosts."""
         return self
 
     async def begin(self, snapshot: Snapshot) -> None:
-        """See Sink."""
         self._replay = Replay(MemoryStore(), MemberSettings(), snapshot.base)
 
     async def add(self, pieces: Sequence[bytes]) -> None:
-        """See Sink."""
         self._replay.add(pieces)
 
     async def apply(self, entries: Sequence[Entry]) -> None:
-        """See Sink."""
         for entry in entries:
             self._replay.apply(entry)
 
     async def found(self, claim: Claim, *, is_loaded: bool) -> Members:
-        """See Hosts."""
         base, records = self._replay.continued() if is_loaded else (EMPTY, iter(()))
         self.disks = SimulatedDisks(self.world, claim.uuid, claim.run, base, records)
         self.disks.link = _link(claim)
@@ -341,20 +323,18 @@ class Site:
         return await self.resumed()
 
     def is_dead(self, owner: Claim) -> bool:
-        """See Hosts."""
         return self.is_impatient
 
     def waits(self, owner: Claim) -> None:
-        """See Hosts."""
+        pass
 
     def claimed(self, claim: Claim) -> None:
-        """See Hosts."""
         self.world.log_event("claimed", self.id, claim.run)
         if claim.cluster != NAME:
             raise Violation("one-cluster", f"cluster {claim.cluster!r} has claimed run {claim.run}")
 
     def reads(self, done_bytes: int, total_bytes: int) -> None:
-        """See Hosts."""
+        pass
 
 
 def _link(claim: Claim) -> Link:

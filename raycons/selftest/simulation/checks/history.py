@@ -32,7 +32,6 @@ class HistoryChecker:
         self._without_effect: set[bytes] = set()  # tokens of writes reported as not executed
 
     def on_command(self, place: str, command: Command, answer: bytes) -> None:
-        """See CommandObserver."""
         first = self._invariants.on_answer(place, command.index, command.data, answer)
         if first and place == KEY_VALUE:
             known = len(self.oracle.effects)

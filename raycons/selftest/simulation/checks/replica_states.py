@@ -85,27 +85,22 @@ class RecordingState:
         self.scan = state.scan
 
     def put(self, table: Table, key: bytes, value: bytes) -> None:
-        """See State."""
         self._changes[table, key] = value
         self._state.put(table, key, value)
 
     def put_all(self, table: Table, pairs: Mapping[bytes, bytes]) -> None:
-        """See State."""
         self._changes.update(((table, key), value) for key, value in pairs.items())
         self._state.put_all(table, pairs)
 
     def delete(self, table: Table, key: bytes) -> None:
-        """See State."""
         self._changes[table, key] = None
         self._state.delete(table, key)
 
     def retract(self, table: Table, key: bytes) -> None:
-        """See State."""
         self._changes[table, key] = None
         self._state.retract(table, key)
 
     def clear(self, table: Table, keys: Sequence[bytes], end: bytes) -> None:
-        """See State."""
         self._changes.update(((table, key), None) for key in keys)
         self._state.clear(table, keys, end)
 

@@ -112,7 +112,6 @@ class _MachineProbe:
         self._queue_checker = queue_checker
 
     def on_command(self, origin: str, command: Command, answer: bytes) -> None:
-        """See CommandObserver."""
         if self._queue_checker is not None:
             self._queue_checker.on_applied(command, self._machine.query)
         before = self._oracle.last

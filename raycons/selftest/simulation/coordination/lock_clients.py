@@ -87,7 +87,6 @@ class LockClient(WorkloadClient):
         self.watch.begin()
 
     def crash(self) -> None:
-        """See ClientProcess."""
         self.lease_checker.on_died(self)
         super().crash()
 
@@ -121,15 +120,12 @@ class LockClient(WorkloadClient):
     # --- events -----------------------------------------------------------------------------------
 
     def on_message(self, source: EndpointId, message: Any) -> None:
-        """See Endpoint."""
         self._handle_or_defer(partial(super().on_message, source, message))
 
     def connected(self, peer: EndpointId, greeting: Greeting | None) -> None:
-        """See Endpoint."""
         self._handle_or_defer(partial(super().connected, peer, greeting))
 
     def disconnected(self, peer: EndpointId) -> None:
-        """See Endpoint."""
         self._handle_or_defer(partial(super().disconnected, peer))
 
     def _handle_or_defer(self, event: Callable[[], None]) -> None:
@@ -191,11 +187,9 @@ class VirtualPorts:
         self.call_later = client.after
 
     def now(self) -> float:
-        """See LeaseEnvironment."""
         return self._client.now
 
     def submit(self, operation: Coordination, timeout_s: float, then: Callback) -> None:
-        """See LeaseEnvironment."""
         client = self._client
         if isinstance(operation, RevokeLease):
             client.lease_checker.on_revoke_sent(operation.lease)
@@ -224,13 +218,10 @@ class VirtualPorts:
         then(result)
 
     def ask(self, question: Question, then: Callback) -> None:
-        """See LeaseEnvironment."""
         self._client.begin(partial(self._client.core.ask, question), LONG_POLL_S, then)
 
     def report_held_leases(self, leases: tuple[int, ...]) -> None:
-        """See LeaseEnvironment."""
         self._client.core.report_held_leases(msgspec.msgpack.encode(leases))
 
     def grace_s(self) -> float:
-        """See LeaseEnvironment."""
         return GRACE_S

@@ -119,7 +119,6 @@ class CoordinationOracle(Oracle):
     # --- commands ---------------------------------------------------------------------------------
 
     def on_applied(self, command: Command, answer: bytes) -> None:
-        """See Oracle."""
         self.last = command.index
         self._next_id = command.index * IDS_PER_COMMAND
         self._touched = False

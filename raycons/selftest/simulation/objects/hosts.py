@@ -32,15 +32,12 @@ class SimulatedHost(Host):
         return self._member.running and self._member.incarnation == self._incarnation
 
     def resume(self, id: int) -> None:
-        """See Host."""
         self._deaths.resume(self.stops.pop(id))
 
     def stamp(self) -> bytes:
-        """See Host."""
         return self._member.stamp()
 
     def start(self, work: Callable[[], None]) -> None:
-        """See Host."""
         self._pending.append(work)
         if delay_s := self._random.choice(DELAYS_S):
             self._world.after(delay_s, self._finish)
@@ -48,7 +45,6 @@ class SimulatedHost(Host):
             self._finish(None)
 
     def wait(self, is_done: Callable[[], bool], at_most_s: float = math.inf) -> None:
-        """See Host."""
         if at_most_s == math.inf:
             self._finish(None)
 

@@ -68,12 +68,10 @@ class PlainTimers:
         self.due_us: dict[tuple[str, tuple[Any, ...]], int] = {}  # in the order of their setting
 
     def set(self, owner: Any, method: Any, due_us: int, arguments: tuple[Any, ...], _: Any) -> None:
-        """See Timers."""
         self.cancel(owner, method, arguments)
         self.due_us[method.__name__, arguments] = due_us
 
     def cancel(self, _: Any, method: Any, arguments: tuple[Any, ...], __: Any = None) -> None:
-        """See Timers."""
         self.due_us.pop((method.__name__, arguments), None)
 
     def run_first(self, owner: Any, time_us: int) -> bool:

@@ -183,7 +183,6 @@ class ObjectRun(LogRun):
         return sorted((first + random.choice([0.0, 0.2]) for _ in range(count)), reverse=True)
 
     def execute(self, seconds: float) -> SeedResult:
-        """See PhasedRun."""
         self._copies: dict[int, Copy] = {}
         self._files: dict[int, mmap] = {}  # `running-call`, which outlasts a process
         self._skipper = Operator(self.world, self._copies, self._configurations, self.events)

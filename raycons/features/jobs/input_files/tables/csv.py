@@ -84,11 +84,9 @@ class CsvFile:
         return (block for _, block in records.scan(self, offset))
 
     def blocks_at(self, offset: int) -> Iterator[Block]:
-        """See Syntax."""
         return self.header.dialect.blocks(line_blocks(self.text.chunks(offset), offset))
 
     def split(self, block: Block) -> list[bytes]:
-        """See Syntax."""
         return self.header.dialect.records(block)
 
     def is_row(self, record: bytes) -> bool:
@@ -154,7 +152,6 @@ class CsvParser:
         )
 
     def parse(self, records: Sequence[bytes]) -> pa.Table:
-        """See Parser."""
         cells = self._cells(records)
         table = cells.select([])  # which has the number of rows even without a column
         for name, field in self._types.items():
@@ -164,7 +161,6 @@ class CsvParser:
         return table
 
     def normalize(self, record: bytes) -> bytes:
-        """See Parser."""
         header = self._header
         fields = header.dialect.fields(record)
         if len(fields) < self._width or b"".join(fields[len(header.names) :]).strip():

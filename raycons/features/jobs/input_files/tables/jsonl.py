@@ -65,15 +65,12 @@ class JsonLinesFile:
         return self.blocks_at(max(self.start, offset - 1))
 
     def blocks_at(self, offset: int) -> Iterator[Block]:
-        """See Syntax."""
         return line_blocks(self.text.chunks(offset), offset)
 
     def split(self, block: Block) -> list[bytes]:
-        """See Syntax."""
         return block.data.split(b"\n")[:-1]
 
     def is_row(self, record: bytes) -> bool:
-        """See Syntax."""
         return bool(record.strip())
 
     def parser(self, types: Types, columns: Sequence[str] | None) -> records.Parser:
@@ -145,7 +142,6 @@ class JsonParser:
         )
 
     def parse(self, records: Sequence[bytes]) -> pa.Table:
-        """See Parser."""
         if self._is_typed and not (self._has_floats and any(map(_LONG_INTEGER.search, records))):
             with contextlib.suppress(Malformed):
                 table = self._of_all.parse(records).select(self._schema.names)
@@ -167,7 +163,6 @@ class JsonParser:
         return pa.table([values for _, values in columns], schema=schema) if columns else fixed
 
     def normalize(self, record: bytes) -> bytes:
-        """See Parser."""
         _load(record)
         return record
 
@@ -219,7 +214,6 @@ class ArrowParser:
         self._new_keys = new_keys if takes_others or _may_grow(types) or not types else "ignore"
 
     def parse(self, records: Sequence[bytes]) -> pa.Table:
-        """See Parser."""
         if not all(record.startswith(b"{") for record in records):
             raise Malformed(_EXPECTED)
         data = b"\n".join(records)

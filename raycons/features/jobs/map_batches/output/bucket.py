@@ -49,27 +49,23 @@ class BucketStore:
             raise self._error("opened", error) from None
 
     def make(self) -> None:
-        """See Store."""
+        pass
 
     def list(self) -> dict[str, str]:
-        """See Store."""
         with self._errors("listed"):
             found = obstore.list_with_delimiter(self._store)
         files = {each["path"]: _tag(each) for each in found["objects"] if each["path"]}
         return files | dict.fromkeys(found["common_prefixes"], "")
 
     def walk(self, folder: str) -> Sequence[str]:
-        """See Store."""
         return [*self.sizes(folder)]
 
     def sizes(self, folder: str) -> dict[str, int]:
-        """See Store."""
         with self._errors("listed"):
             return {it["path"]: it["size"] for it in obstore.list(self._store, folder).collect()}
 
     @contextmanager
     def open(self, name: str) -> Iterator[tuple[IO[bytes], str]]:
-        """See Store."""
         with self._errors("read", FileNotFoundError):
             found = obstore.head(self._store, name)
         tag = _tag(found)
@@ -83,14 +79,12 @@ class BucketStore:
 
     @contextmanager
     def stage(self, folder: str, write: Callable[[IO[bytes]], object]) -> Iterator[_Staged]:
-        """See Store."""
         with self._errors("written"), tempfile.TemporaryFile(prefix="raycons-") as file:
             write(file)
             file.flush()
             yield _Staged(self, file, f"{folder}/{secrets.token_hex(8)}{STAGED_SUFFIX}")
 
     def copy(self, name: str, target: str) -> None:
-        """See Store."""
         try:
             with self._errors("written", FileNotFoundError):
                 if (size := obstore.head(self._store, name)["size"]) <= MAX_REQUEST_BYTES:
@@ -106,7 +100,6 @@ class BucketStore:
             raise Overtaken(f"{self.url}/{name} is gone") from None
 
     def delete(self, names: Sequence[str]) -> None:
-        """See Store."""
         with self._errors("cleaned up"):
             try:
                 retry_throttled(lambda: obstore.delete(self._store, [*names]))

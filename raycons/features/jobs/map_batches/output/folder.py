@@ -32,7 +32,6 @@ class FolderStore:
         self._root = Path(url)
 
     def make(self) -> None:
-        """See Store."""
         mount = disks.mount_of(self._root)
         if mount is not None and mount.kind in MOUNTED_BUCKETS:
             raise BadArgument(
@@ -47,7 +46,6 @@ class FolderStore:
                 sync_directory(folder)
 
     def list(self) -> dict[str, str]:
-        """See Store."""
         found = {}
         with self._errors("listed"):
             for entry in _entries(self._root):
@@ -56,7 +54,6 @@ class FolderStore:
         return found
 
     def walk(self, folder: str) -> Sequence[str]:
-        """See Store."""
         found: list[str] = []
         with self._errors("listed"):
             for entry in _entries(self._root / folder):
@@ -66,7 +63,6 @@ class FolderStore:
         return found
 
     def sizes(self, folder: str) -> dict[str, int]:
-        """See Store."""
         found = {}
         for name in self.walk(folder):
             with self._errors("listed"), suppress(FileNotFoundError):  # deleted meanwhile
@@ -75,13 +71,11 @@ class FolderStore:
 
     @contextmanager
     def open(self, name: str) -> Iterator[tuple[IO[bytes], str]]:
-        """See Store."""
         with self._errors("read", FileNotFoundError), (self._root / name).open("rb") as stream:
             yield stream, _tag(os.fstat(stream.fileno()))
 
     @contextmanager
     def stage(self, folder: str, write: Callable[[IO[bytes]], object]) -> Iterator[_Staged]:
-        """See Store."""
         path = self._root / folder / f"{secrets.token_hex(8)}{STAGED_SUFFIX}"
         try:
             with self._errors("written"):
@@ -110,7 +104,6 @@ class FolderStore:
                 raise Overtaken(f"{self.url}/{name} is gone") from None
 
     def delete(self, names: Sequence[str]) -> None:
-        """See Store."""
         paths = [self._root / name for name in names]
         with self._errors("cleaned up"):
             for path in paths:

@@ -45,7 +45,6 @@ class ParquetCodec:
     """A `Codec` whose results are Arrow tables, which may be spilled."""
 
     def describe(self, stream: IO[bytes], where: str) -> tuple[Footer, bytes] | None:
-        """See Codec."""
         try:
             file = pq.ParquetFile(stream)
             return _footer(file.metadata, where), _schema_of(file)
@@ -53,24 +52,19 @@ class ParquetCodec:
             return None
 
     def calls(self, stream: IO[bytes]) -> Segments:
-        """See Codec."""
         return _calls(stream, pq.read_metadata(stream))
 
     def encode_rows(self, rows: pa.Table) -> EncodedRows:
-        """See Codec."""
         return encode_rows(rows)
 
     def count_rows(self, results: Sequence[pa.Table]) -> int:
-        """See Codec."""
         return sum(map(len, results))
 
     def unify(self, encoded: Iterable[bytes], results: Iterable[pa.Table] = ()) -> bytes:
-        """See Codec."""
         own = dict.fromkeys(each.schema.serialize().to_pybytes() for each in results)
         return _unified(*filter(None, dict.fromkeys(encoded) | own))
 
     def is_complete(self, schema: bytes) -> bool:
-        """See Codec."""
         return bool(schema) and not any(map(schemas.has_null, decode_schema(schema).types))
 
     def write(
@@ -81,7 +75,6 @@ class ParquetCodec:
         schema: bytes,
         footer: Footer,
     ) -> None:
-        """See Codec."""
         calls: list[Segments] = []
 
         def tables() -> Iterator[pa.Table]:
@@ -98,12 +91,10 @@ class ParquetCodec:
     def extract(
         self, sink: IO[bytes], file: IO[bytes], rows: Ranges, calls: Segments, footer: Footer
     ) -> None:
-        """See Codec."""
         opened = _open(file)
         _write(sink, _selected(_read(opened), rows), _schema_of(opened), [calls], footer)
 
     def check_lossless(self, file: IO[bytes], schema: bytes) -> None:
-        """See Codec."""
         for table in read_tables(file):
             schemas.conform_losslessly(table, decode_schema(schema))
 

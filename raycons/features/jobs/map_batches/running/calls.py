@@ -113,15 +113,12 @@ class FunctionCalls:
     # --- in the attempt's thread ------------------------------------------------------------------
 
     def now(self) -> float:
-        """See Calls."""
         return time.monotonic()
 
     def sleep(self, seconds: float) -> None:
-        """See Calls."""
         time.sleep(seconds)
 
     def start(self, batch: Batch) -> None:
-        """See Calls."""
         self._running[batch], self._began_at[batch] = None, time.monotonic()
         if (loop := self._run_thread.loop) is not None:
             call = self._call_on_loop(batch)
@@ -132,7 +129,6 @@ class FunctionCalls:
             self._threads.submit(contextvars.copy_context().run, self._call, batch)
 
     def wait(self, timeout_s: float) -> Sequence[tuple[Batch, Outcome]]:
-        """See Calls."""
         timeout_s = min(timeout_s, LOOK_S) if self._options.at_most_s else timeout_s
         ended: dict[Batch, Outcome] = {}
         with suppress(Empty):

@@ -103,7 +103,6 @@ class ShardWorker(RowFunction):
         return ThreadPoolExecutor(self._options.calls.concurrency, "raycons-unit")
 
     def __call__(self, run: RowRun) -> None:
-        """See RowFunction."""
         function, options, thread = self._function, self._options.calls, RunThread()
         new_calls = partial(FunctionCalls, function, options, self._loop, self._threads, thread)
         pipeline = ShardPipeline(run, options.concurrency, new_calls, self._run_shard)

@@ -42,13 +42,11 @@ class StealingPlanner(TriagePlanner):
 
     @property
     def missing_slots(self) -> int:
-        """See RunPlanner."""
         if self._options.parallel or self.blocked_reason:
             return 0
         return max(min(self.slots, self._unfinished - self.slots), 0)
 
     def progressed(self, run: Run, status: RunStatus, now: float) -> None:
-        """See RunPlanner."""
         if present := self._running.get(run.number):
             self._open[run.number] = len(status.calls)
             has_stored = present.units & from_bytes(status.recorded) and not status.write_error
@@ -57,7 +55,6 @@ class StealingPlanner(TriagePlanner):
         super().progressed(run, status, now)
 
     def died(self, run: Run, recorded: int, death: WorkerDeath, now: float) -> None:
-        """See RunPlanner."""
         present = self._running.get(run.number)
         if present and present.units.bit_count() > 1 and (left := present.units & ~recorded):
             closed = left & ~lowest_bits(left, self._open.get(run.number, 0) + UNREPORTED)

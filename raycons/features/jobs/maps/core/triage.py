@@ -49,18 +49,15 @@ class TriagePlanner(RunPlanner):
 
     @property
     def is_done(self) -> bool:
-        """See RunPlanner."""
         return super().is_done and not any(self._parked.values())
 
     @property
     def wake_at(self) -> float | None:
-        """See RunPlanner."""
         probe_at = None if self._probe in self._running else self.tracker.probe_at
         return min(filter(None, (super().wake_at, self.tracker.wake_at, probe_at)), default=None)
 
     @property
     def missing_slots(self) -> int:
-        """See RunPlanner."""
         return 0 if self.blocked_reason else super().missing_slots
 
     @property
@@ -72,7 +69,6 @@ class TriagePlanner(RunPlanner):
         return f"it will resume when the outage ends. The error is {outage.error}"
 
     def next_run(self, now: float) -> Run | None:
-        """See RunPlanner."""
         self._end_delays(now)
         self.tracker.tick(now, is_idle=not (self._ready_count or self._running))
         self._release()
@@ -115,7 +111,6 @@ class TriagePlanner(RunPlanner):
         return {page: units for page, units in spare.items() if units}
 
     def progressed(self, run: Run, status: RunStatus, now: float) -> None:
-        """See RunPlanner."""
         if (present := self._running.get(run.number)) and status.worker is not None:
             self.tracker.saw(status.worker, status.first_success_at)
             self.writers.note(run.number, status.worker, status.write_error, now)
@@ -134,7 +129,6 @@ class TriagePlanner(RunPlanner):
                 self.writers.stored(streak.health.id, now)
 
     def finished(self, run: Run, report: RunReport, now: float) -> None:
-        """See RunPlanner."""
         self._release()
         if (present := self._running.get(run.number)) and report.streak:
             units = {each.row[0] for each in report.streak.held} | report.streak.declined

@@ -162,7 +162,6 @@ def coordinator_class() -> type:
             return raycons.__version__
 
         async def expect_work(self) -> None:
-            """See `CoordinatorLoop.expect_work`."""
             self._conducting.expect_work()
 
     MarkedCoordinator.__qualname__ = "BatchCoordinator"  # in Ray's dashboard

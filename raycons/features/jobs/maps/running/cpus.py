@@ -36,7 +36,6 @@ class FreedCpu:
         self._next_slice: asyncio.TimerHandle | None = None
 
     def block(self, gate: Mailbox) -> None:
-        """See WaitHandler."""
 
         def wait() -> None:
             gate.put(gate.get())
@@ -56,7 +55,6 @@ class FreedCpu:
 
     @contextmanager
     def awaiting(self) -> Iterator[None]:
-        """See WaitHandler."""
         loop = asyncio.get_running_loop()
         undo: list[Callable[[], None]] = []
 

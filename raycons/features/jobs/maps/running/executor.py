@@ -115,7 +115,6 @@ class RayExecutor:
         self._made_for: object = None  # what the instances depend on
 
     async def slots(self, spec: BatchSpec) -> int:
-        """See Executor."""
         now = time.monotonic()
         if self._look is None and now - self._looked_at > POLL_S:
             self._looked_at = now
@@ -182,13 +181,11 @@ class RayExecutor:
         return self._options.of(spec) | (NO_CPU if self._loan.is_active else {})
 
     def ask_for(self, slots: int, spec: BatchSpec) -> None:
-        """See Executor."""
         if slots and uploads(self._options.of(spec)) not in ([], self._found_uploads):
             slots = 0  # placeholders have the workers' environment: see `_check_uploads`
         self._demand.keep(slots, lambda: self._options.of(spec), time.monotonic())
 
     async def execute(self, run: Run, spec: BatchSpec, *, alone: bool) -> RunReport:
-        """See Executor."""
         from ray.exceptions import RuntimeEnvSetupError
 
         await self._check_uploads(spec)
@@ -212,7 +209,6 @@ class RayExecutor:
         return report
 
     async def finish(self, spec: BatchSpec) -> Ending:
-        """See Executor."""
         arguments, instances = (self._cluster, self._id, spec), self._instances
         # The step may rewrite all files, and no GPU should wait for that.
         if instances is None or not instances.has_free or self._options.of(spec).get("num_gpus"):
@@ -258,14 +254,12 @@ class RayExecutor:
         )
 
     def has_begun(self, run: Run) -> None:
-        """See Executor."""
         placed = self._placed.get(run.number)
         if placed and placed.instances and placed.instances.is_shared and not placed.has_made_room:
             placed.has_made_room = True
             placed.instances.make_room(placed.worker)
 
     def kill(self, run: Run) -> None:
-        """See Executor."""
         import ray
 
         if (placed := self._placed.get(run.number)) is None or placed.worker is None:
@@ -278,7 +272,6 @@ class RayExecutor:
             placed.instances.kill(placed.worker)
 
     def replace(self, replacement: Replacement) -> None:
-        """See Executor."""
         (node, pid, _), _, healthy = replacement
         self._avoided.add(node, healthy, time.monotonic())
         if self._instances is None:
@@ -394,7 +387,6 @@ class RayExecutor:
         return self._cluster, self._id, spec.attempts, spec.code
 
     def stop(self) -> None:
-        """See Executor."""
         self._demand.drop()
         self._loan.end()
         self._recall = asyncio.create_task(recall_permits(self._client, self._id))

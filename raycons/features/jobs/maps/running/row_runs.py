@@ -28,7 +28,6 @@ class RowRun(ConcurrentCalls):
     """The units of one run, each of which gets a thread."""
 
     def run(self) -> RunReport:
-        """See ConcurrentCalls."""
         self._function.call(self)
         self._monitor.wake()
         return self._monitor.outcome.result()

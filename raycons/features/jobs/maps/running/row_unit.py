@@ -60,7 +60,6 @@ class RowUnit(Unit):
 
     @property
     def max_failed(self) -> int:
-        """See `BatchSpec`."""
         return self._checkpoints.spec.max_failed
 
     @property

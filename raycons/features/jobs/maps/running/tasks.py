@@ -89,11 +89,9 @@ class Instance:
     """
 
     def load(self, *arguments: Any) -> None:
-        """See `load`."""
         load(*arguments)
 
     def carry_out(self, *arguments: Any) -> RunReport:
-        """See `carry_out`."""
         return carry_out(*arguments)
 
 

@@ -18,12 +18,10 @@ class FrameBuilder:
         self._rows: dict[int, Row] = {}  # by position
 
     def add(self, positions: Sequence[int], rows: Sequence[Row]) -> None:
-        """See `building.Table`."""
         for position, (key, given, result, error, version) in zip(positions, rows, strict=True):
             self._rows[position] = Row(key, _spread(given), _spread(result), error, version)
 
     def clear(self) -> None:
-        """See `building.Table`."""
         self._rows = {}
 
     def build(self) -> Any:

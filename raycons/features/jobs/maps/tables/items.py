@@ -24,11 +24,9 @@ class Items(Results[Any]):
 
     @property
     def is_ready(self) -> bool:
-        """See Results."""
         return super().is_ready and self._next_input() is not None
 
     def take(self) -> Any:
-        """See Results."""
         pickled = self._next_input() or b""
         result = super().take()
         return decode_or_unreadable(pickled), result

@@ -33,7 +33,6 @@ class Spool:
         self.clear()
 
     def clear(self) -> None:
-        """See `building.Table`."""
         self._file.seek(0)
         self._file.truncate()
         self._starts, self._sizes = array("Q"), array("Q")  # in the file, by position; 0: no row
@@ -42,7 +41,6 @@ class Spool:
         self._reprs: dict[tuple[str, str | None], str] = {}  # a type, by part and field
 
     def add(self, positions: Sequence[int], rows: Sequence[Row]) -> None:
-        """See `building.Table`."""
         with collect_reprs() as reprs:
             parts = [[*map(plain, values)] for values in zip(*rows, strict=True)]
         for each in rows if reprs else ():
@@ -74,7 +72,6 @@ class Spool:
 
     @property
     def names(self) -> list[str]:
-        """See `text.PlainRows`."""
         return [column.name for column in self.columns]
 
     @property

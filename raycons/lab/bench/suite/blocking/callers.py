@@ -52,20 +52,16 @@ class RayconsCaller:
         self._queues: dict[str, Any] = {}
 
     def write(self, key: str, value: bytes) -> object:
-        """See Caller."""
         return self._kv.put(key, value)
 
     def read(self, key: str) -> bytes | None:
-        """See Caller."""
         return self._kv.get(key)
 
     def lock(self, name: str) -> None:
-        """See Caller."""
         with self._cluster.lock(name):
             pass
 
     def queue(self, name: str, value: bytes) -> bytes:
-        """See Caller."""
         if name not in self._queues:
             self._queues[name] = self._cluster.queue(name, codec="bytes")
         queue = self._queues[name]
@@ -93,16 +89,13 @@ class RedisCaller:
         return answers[0]
 
     def write(self, key: str, value: bytes) -> object:
-        """See Caller."""
         return self._durably("SET", key, value)
 
     def read(self, key: str) -> bytes | None:
-        """See Caller."""
         value: bytes | None = self._server.get(key)
         return value
 
     def lock(self, name: str) -> None:
-        """See Caller."""
         key, token = f"lock/{name}", os.urandom(16)
         if not self._durably("SET", key, token, "NX", "PX", redis.LOCK_MS):
             raise RuntimeError(f"another client holds the lock {name!r}")
@@ -144,15 +137,12 @@ class EtcdCaller:
         self._items = itertools.count()
 
     def write(self, key: str, value: bytes) -> object:
-        """See Caller."""
         return self._put(key=key.encode(), value=value)
 
     def read(self, key: str) -> bytes | None:
-        """See Caller."""
         return next((pair.value for pair in self._range(key=key.encode()).kvs), None)
 
     def lock(self, name: str) -> None:
-        """See Caller."""
         self._unlock(key=self._lock(name=name.encode(), lease=etcd.LEASE).key)
 
     def queue(self, name: str, value: bytes) -> bytes:

@@ -40,7 +40,6 @@ class ElectionCase(ClusterCase, frozen=True, kw_only=True):
 
     @property
     def wanted_nodes(self) -> int:
-        """See `ClusterCase`."""
         return self.load.wanted_nodes if self.load else super().wanted_nodes
 
     @property

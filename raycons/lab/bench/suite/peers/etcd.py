@@ -90,7 +90,6 @@ class _Pages:
         self._request, self._response = map(message_class, ("RangeRequest", "RangeResponse"))
 
     async def prepare(self, value_bytes: int) -> Callable[[], Awaitable[None]]:
-        """See `Client.paged`."""
         prefix, value = b"paged-%d/" % value_bytes, os.urandom(value_bytes)
         if prefix not in self._written:
             for first in range(0, PAGED_KEYS, PAGE_KEYS):
