@@ -8,8 +8,7 @@ its pool (`rate_limits.loans`). A limiter itself has no state, so it can be made
 pickled.
 """
 
-# ruff: noqa: ASYNC109 - these timeouts leave a defined state; `inherit_docstrings` has
-# docstrings
+# ruff: noqa: ASYNC109 - these timeouts leave a defined state
 
 from __future__ import annotations
 

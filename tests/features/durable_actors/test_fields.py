@@ -121,14 +121,16 @@ class Box:
 
 def test_stored_links_and_copies_of_the_actor_open() -> None:
     program = Program(lambda: Box)
-    link = b"craycons.actors.codec\n_method\n(Vlook\ntR."
+    link = b"craycons.features.durable_actors.codec\n_method\n(Vlook\ntR."
     older = Box()
     older.total, older.value = 1, older.look  # up to 0.8.0, the pickle had a copy of the actor
     for stored, total in (link, 7), (pickle.dumps(older.value), 1):
         program.disk.pairs[PREFIX + b"fields/value"] = stored
         program.restart()
         assert program.call("use") == total
-    program.disk.pairs[PREFIX + b"fields/value"] = b"craycons.actors.codec\n_actor\n(tR."
+    program.disk.pairs[PREFIX + b"fields/value"] = (
+        b"craycons.features.durable_actors.codec\n_actor\n(tR."
+    )
     program.restart()
     assert program.actor._object.value is program.actor._object
 
