@@ -125,7 +125,7 @@ class Faults:
         eventually((self._folder / "held").exists, within_s=PATIENCE_S)
         self._note(f"replica {slow.id} is restoring")
         if slow.duty == "all":
-            with pytest.raises(raycons.Unavailable):
+            with pytest.raises(TimeoutError):
                 self.cluster.transfer_leader(slow.id, timeout=2)
         os.kill(copies[0].pid, signal.SIGKILL)
         self._progress()
