@@ -46,10 +46,12 @@ def step(sandbox: Sandbox, tmp_path: Path) -> Step:
     """Runs a function of `frozen.py` as a program; returns the JSON that it printed last."""
 
     def run(name: str, *arguments: str, python: Path | str = sys.executable) -> Any:
-        tree = releases.ROOT if python == sys.executable else releases.OTHER_RELEASE
+        inherited = sandbox.environment.get("PYTHONPATH", "")  # with which Ray forks its workers
+        own = os.pathsep.join(filter(None, [os.fspath(releases.ROOT), inherited]))
+        paths = own if python == sys.executable else os.fspath(releases.OTHER_RELEASE)
         done = subprocess.run(
             [python, "-P", frozen.__file__, name, tmp_path, *arguments],
-            env=sandbox.environment | {"PYTHONPATH": os.fspath(tree)},
+            env=sandbox.environment | {"PYTHONPATH": paths},
             cwd=tmp_path,
             capture_output=True,
             text=True,
