@@ -192,8 +192,8 @@ async def nap(batch: Batch) -> Batch:
 
 def test_at_most_is_for_each_call(job: Job, monkeypatch: pytest.MonkeyPatch) -> None:
     # On a busy machine a call may seem stuck, and the watchdog would end this process.
-    for module in ("batches.running.watchdog", "shards.running.calls"):
-        monkeypatch.setattr(f"raycons.{module}.is_stuck", lambda *_: False)
+    for module in ("maps.running.watchdog", "map_batches.running.calls"):
+        monkeypatch.setattr(f"raycons.features.jobs.{module}.is_stuck", lambda *_: False)
     (error,) = job.run(nap, batch_size=1, at_most=0.6).values()
     assert "at_most=0.6 s, in nap at" in error and column(job.out) == [0, 1, 2, 4, 5, 6, 7]
 
