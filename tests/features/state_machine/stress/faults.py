@@ -22,12 +22,13 @@ from raycons.config import MIB
 from raycons.lab.chaos.nodes import LocalNodes
 from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.runtime.member.ray_support.naming import NAMESPACE, member_name
+from raycons.runtime.ray_internals.process import memory_threshold
+from raycons.runtime.system.memory import MemoryLimit
 from tests.waiting import eventually
 
 from .scheduler import Scheduler
 
 NAME = "stress"
-MEMORY_BYTES = 3072 * MIB  # that Ray allows for snapshots
 PATIENCE_S = 300.0
 
 
@@ -180,10 +181,11 @@ class Faults:
     def scarce_memory(self) -> None:
         """Two snapshots do not fit together, and then not even one."""
         pids = {each.pid for each in self._copies()}
-        self.scheduler.grow(0, MEMORY_BYTES * 3 // 5)
+        left_bytes = MemoryLimit(memory_threshold()).left_bytes()
+        self.scheduler.grow(0, left_bytes * 3 // 5)
         since = max(_copy_has(self.cluster.status(), "last_call"))
         self._status(lambda it: min(_copy_has(it, "saved_through")) > since, "turns")
-        self.scheduler.grow(0, 2 * MEMORY_BYTES)
+        self.scheduler.grow(0, 2 * left_bytes)
         self._note("needed more memory than the host has free")
         self._progress()
         self.scheduler.grow(0, 0)

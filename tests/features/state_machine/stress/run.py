@@ -14,11 +14,11 @@ import raycons
 from raycons.lab.chaos.nodes import LocalNodes
 from tests.waiting import eventually
 
-from .faults import MEMORY_BYTES, NAME, PATIENCE_S, Faults
+from .faults import NAME, PATIENCE_S, Faults
 from .traffic import Seen, check, run_callers
 
 CALLERS = 3
-RAY_BYTES = 2 * 2**30  # for the nodes, the members and the callers
+RAY_BYTES = 6 * 2**30  # for the nodes, the members, the callers and the snapshots
 SETUPS: dict[str, dict[str, Any]] = {
     "raft": {},
     "roles": {"protocol": "multipaxos", "roles": raycons.Roles(proxies=0, replicas=3)},
@@ -29,7 +29,7 @@ SETUPS: dict[str, dict[str, Any]] = {
 def run(setup: str, folder: Path, disk: Path, seed: int, kinds: list[str]) -> None:
     if "scarce_memory" in kinds:
         memory = psutil.virtual_memory()
-        share = (memory.total - memory.available + RAY_BYTES + MEMORY_BYTES) / memory.total + 0.02
+        share = (memory.total - memory.available + RAY_BYTES) / memory.total
         os.environ["RAY_memory_usage_threshold"] = f"{share:.3f}"  # noqa: SIM112
     with LocalNodes(disk, 3) as nodes:
         faults = Faults(nodes, folder, disk, seed, **SETUPS[setup])
