@@ -84,7 +84,7 @@ def test_all_steps_are_done_and_recorded(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr(run, "check_replicas_equal", equal)
     monkeypatch.setattr(run, "measure_handovers", handovers)
     monkeypatch.setattr(run, "check_mutual_exclusion", alone)
-    for name, seconds in {"LOAD_S": 0.2, "WATCHED_S": 0.2, "SETTLE_S": 0.02}.items():
+    for name, seconds in {"LOAD_S": 0.2, "OBSERVED_S": 0.2, "SETTLE_S": 0.02}.items():
         monkeypatch.setattr(run, name, seconds)
     steps: list[str] = []
     report = asyncio.run(run.run_demo(steps.append, ResultStore(tmp_path)))
