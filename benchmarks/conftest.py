@@ -95,9 +95,10 @@ def cluster(request: pytest.FixtureRequest, runner: asyncio.Runner) -> Iterator[
     runner.run(stack.aclose())
 
 
-def min_rounds(config: pytest.Config) -> int:
+@pytest.fixture
+def min_rounds(pytestconfig: pytest.Config) -> int:
     """The value of --benchmark-min-rounds if the user has passed it, or else `MIN_ROUNDS`."""
-    option = "--benchmark-min-rounds"
+    config, option = pytestconfig, "--benchmark-min-rounds"
     added = *config.getini("addopts"), *os.environ.get("PYTEST_ADDOPTS", "").split()
     is_passed = any(
         str(word).startswith(option) for word in (*config.invocation_params.args, *added)
@@ -107,7 +108,7 @@ def min_rounds(config: pytest.Config) -> int:
 
 @pytest.fixture
 def measure(
-    benchmark: BenchmarkFixture, runner: asyncio.Runner, pytestconfig: pytest.Config
+    benchmark: BenchmarkFixture, runner: asyncio.Runner, min_rounds: int
 ) -> Callable[[OneRound, float], None]:
     """Repeats a round for some seconds, so that a slow host runs fewer, and reports the rounds.
 
@@ -115,7 +116,7 @@ def measure(
     """
 
     def repeat(one_round: OneRound, duration_s: float) -> None:
-        rounds, seconds = (min_rounds(pytestconfig), duration_s) if benchmark.enabled else (1, 0)
+        rounds, seconds = (min_rounds, duration_s) if benchmark.enabled else (1, 0)
         result = runner.run(run_case(one_round, rounds, min_seconds=seconds))
         names = {name: None for each in result.rounds for name in each.figures}
         benchmark.extra_info.update({it: result.value(it) for it in names if it != "reported_s"})

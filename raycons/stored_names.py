@@ -7,6 +7,7 @@ Moving or renaming something that is ever pickled costs one entry, whether or no
 """
 
 import sys
+from abc import ABCMeta
 from collections.abc import Sequence
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
@@ -226,6 +227,7 @@ MOVED = {
     "databases.sessions:NotBegun": "features.transactions.sessions:NotBegun",
     "databases.transaction:AsyncTransaction": "features.transactions.transaction:AsyncTransaction",
     "databases.transaction:Transaction": "features.transactions.transaction:Transaction",
+    "compatibility.classes:Relocated": "stored_names:Relocated",
     "decree.actors:AcceptorActor": "runtime.single_paxos.actors:AcceptorActor",
     "decree.actors:LearnerActor": "runtime.single_paxos.actors:LearnerActor",
     "decree.actors:ProposerActor": "runtime.single_paxos.actors:ProposerActor",
@@ -340,6 +342,7 @@ MOVED = {
 }
 _MODULES = {f"raycons.{path.partition(':')[0]}" for path in MOVED}
 _PACKAGES = {name[:at] for name in _MODULES for at, sign in enumerate(name) if sign == "."}
+Relocated = ABCMeta  # the metaclass of stored subclasses of `JobPaused` and nine other classes
 
 
 class _Finder:

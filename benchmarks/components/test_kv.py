@@ -53,7 +53,7 @@ def puts(first: int) -> tuple[Put, ...]:
 
 
 @pytest.mark.parametrize("keys", ["new", "overwritten"])
-def test_apply_128_puts(benchmark: BenchmarkFixture, keys: str) -> None:
+def test_apply_128_puts(benchmark: BenchmarkFixture, keys: str, min_rounds: int) -> None:
     """A full frame of a busy client, of 64 bytes a value."""
     applied = Applied()
     machine = KeyValueMachine(applied.state)
@@ -61,13 +61,15 @@ def test_apply_128_puts(benchmark: BenchmarkFixture, keys: str) -> None:
     answer = benchmark.pedantic(
         applied.apply,
         setup=lambda: ((machine, applied.command(encode(puts(next(firsts))))), {}),
-        rounds=1_000,
+        rounds=max(1_000, min_rounds),
     )
     assert len(msgspec.msgpack.decode(answer, type=Results)) == FRAME
 
 
 @pytest.mark.parametrize("version", [4, 5])
-def test_apply_128_puts_of_items(benchmark: BenchmarkFixture, version: int) -> None:
+def test_apply_128_puts_of_items(
+    benchmark: BenchmarkFixture, version: int, min_rounds: int
+) -> None:
     """From format 5 on, each item of a queue is stored with its time."""
     applied = Applied()
     machine = KeyValueMachine(applied.state)
@@ -77,23 +79,27 @@ def test_apply_128_puts_of_items(benchmark: BenchmarkFixture, version: int) -> N
         plain = applied.command(frame)
         return msgspec.structs.replace(plain, version=version, time_us=1_800_000_000_000_000)
 
-    benchmark.pedantic(applied.apply, setup=lambda: ((machine, command()), {}), rounds=1_000)
+    benchmark.pedantic(
+        applied.apply, setup=lambda: ((machine, command()), {}), rounds=max(1_000, min_rounds)
+    )
 
 
-def test_apply_128_compare_and_swaps(benchmark: BenchmarkFixture) -> None:
+def test_apply_128_compare_and_swaps(benchmark: BenchmarkFixture, min_rounds: int) -> None:
     """Each reads what it replaces."""
     applied = Applied()
     machine = KeyValueMachine(applied.state)
     applied.apply(machine, applied.command(encode(puts(0))))
     swaps = encode(tuple(CompareAndSwap(put.key, VALUE, VALUE) for put in puts(0)))
     answer = benchmark.pedantic(
-        applied.apply, setup=lambda: ((machine, applied.command(swaps)), {}), rounds=1_000
+        applied.apply,
+        setup=lambda: ((machine, applied.command(swaps)), {}),
+        rounds=max(1_000, min_rounds),
     )
     results = msgspec.msgpack.decode(answer, type=Results)
     assert all(isinstance(result, SwapDone) and result.succeeded for result in results)
 
 
-def test_apply_1_put_of_a_session(benchmark: BenchmarkFixture) -> None:
+def test_apply_1_put_of_a_session(benchmark: BenchmarkFixture, min_rounds: int) -> None:
     """A lone write, its number remembered, so that it takes effect once."""
     applied = Applied()
     sessions = SessionTable(KeyValueMachine(applied.state), applied.state)
@@ -107,7 +113,7 @@ def test_apply_1_put_of_a_session(benchmark: BenchmarkFixture) -> None:
 
     source = commands()
     answer = benchmark.pedantic(
-        applied.apply, setup=lambda: ((sessions, next(source)), {}), rounds=5_000
+        applied.apply, setup=lambda: ((sessions, next(source)), {}), rounds=max(5_000, min_rounds)
     )
     assert isinstance(msgspec.msgpack.decode(answer, type=SessionAnswer), Executed)
 

@@ -33,7 +33,9 @@ def batches(space: Space, puts: int) -> Iterator[Batch]:
 
 
 @pytest.mark.parametrize("entries", [1, 64], ids=["1-entry", "64-entries"])
-def test_write_and_sync(benchmark: BenchmarkFixture, store: Store, entries: int) -> None:
+def test_write_and_sync(
+    benchmark: BenchmarkFixture, store: Store, entries: int, min_rounds: int
+) -> None:
     """Entries of 100 bytes until they are on disk: what an acknowledgement waits for."""
     source = batches(Space.LOG, entries)
 
@@ -41,12 +43,14 @@ def test_write_and_sync(benchmark: BenchmarkFixture, store: Store, entries: int)
         store.write(batch)
         store.sync()
 
-    benchmark.pedantic(write, setup=lambda: ((next(source),), {}), rounds=1_000)
+    benchmark.pedantic(write, setup=lambda: ((next(source),), {}), rounds=max(1_000, min_rounds))
     assert store.get(Space.LOG, b"%016d" % (entries - 1)) == VALUE
 
 
-def test_write_4_000_puts_of_state(benchmark: BenchmarkFixture, store: Store) -> None:
+def test_write_4_000_puts_of_state(
+    benchmark: BenchmarkFixture, store: Store, min_rounds: int
+) -> None:
     """Applied state on its way out of memory, which nobody waits for: a chunk, unsynced."""
     source = batches(Space.CURRENT, 4_000)
-    benchmark.pedantic(store.write, setup=lambda: ((next(source),), {}), rounds=50)
+    benchmark.pedantic(store.write, setup=lambda: ((next(source),), {}), rounds=max(50, min_rounds))
     assert store.get(Space.CURRENT, b"%016d" % 3_999) == VALUE

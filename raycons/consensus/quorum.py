@@ -160,9 +160,11 @@ class Flexible(_Value):
         self.accept = accept
 
     def prepares(self, granted: Collection[AcceptorId]) -> bool:
+        """Whether enough acceptors have promised."""
         return len(self.acceptors.intersection(granted)) >= self.prepare
 
     def chooses(self, accepted: Collection[AcceptorId]) -> bool:
+        """Whether enough acceptors have accepted."""
         return len(self.acceptors.intersection(accepted)) >= self.accept
 
 
@@ -201,9 +203,11 @@ class Grid(_Value):
         self.columns = [frozenset(column) for column in zip(*tables, strict=True)]
 
     def prepares(self, granted: Collection[AcceptorId]) -> bool:
+        """Whether a whole row has promised."""
         return any(row.issubset(granted) for row in self.rows)
 
     def chooses(self, accepted: Collection[AcceptorId]) -> bool:
+        """Whether a whole column has accepted."""
         return any(column.issubset(accepted) for column in self.columns)
 
 
@@ -226,9 +230,11 @@ class Weighted(_Value):
         self._enough = majority(sum(weights.values()))
 
     def prepares(self, granted: Collection[AcceptorId]) -> bool:
+        """Whether those that have promised have more than half of the weight."""
         return sum(self.weights.get(id, 0) for id in set(granted)) >= self._enough
 
     def chooses(self, accepted: Collection[AcceptorId]) -> bool:
+        """Whether those that have accepted have more than half of the weight."""
         return self.prepares(accepted)
 
 

@@ -5,12 +5,14 @@ import pickle
 import pickletools
 import subprocess
 import sys
+from abc import ABCMeta
 from pathlib import Path
 from pkgutil import resolve_name
 
 import cloudpickle
 import pytest
 
+import raycons
 from raycons.stored_names import MOVED
 
 # The table has no line for a module that is only imported, so any missing name will do.
@@ -52,10 +54,17 @@ def test_each_earlier_path_loads_and_is_written_as_the_present_one() -> None:
     for earlier, present in MOVED.items():
         thing = pickle.loads(f"craycons.{earlier}\n.".replace(":", "\n").encode())
         assert thing is resolve_name(f"raycons.{present}"), earlier
-        if "type_hints" not in present:  # 0.10.0 lacks that module
+        if not present.startswith("stored_names") and "type_hints" not in present:  # not in 0.10.0
             for dumps in (pickle.dumps, cloudpickle.dumps):
                 _, (_, written, _), *_ = pickletools.genops(dumps(thing, 2))
                 assert written == f"raycons.{present.replace(':', ' ')}"
+
+
+def test_a_subclass_with_the_former_metaclass_loads() -> None:
+    stored = cloudpickle.dumps(ABCMeta("Stop", (raycons.JobPaused,), {"__module__": "gone"}), 0)
+    former = stored.replace(b"cabc\nABCMeta", b"craycons.compatibility.classes\nRelocated")
+    assert former != stored
+    assert issubclass(pickle.loads(former), raycons.JobPaused)
 
 
 @pytest.mark.parametrize("path", ["raycons.misspelled", "raycons.client.misspelled"])
