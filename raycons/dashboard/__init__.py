@@ -17,7 +17,6 @@ The files are in reading order. Those up to `pages` do no I/O.
     connection  the cluster's handle and health; reconnects after a stop
     sampling    reads the progress of batches, within a budget
     listings    reads the views that are a single page of rows
-    units       describes a job's unit as text
     failures    reads a job's failed units or rows
     batch_views reads the views of one batch
     views       reads the other views, and sets their timeouts

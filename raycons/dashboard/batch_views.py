@@ -1,26 +1,31 @@
 """The views of one batch: its page, a group of its failures, and a unit."""
 
+import ast
 import asyncio
 import time
+from contextlib import suppress
 from typing import Any
 
 from raycons.aio import AsyncJob
 from raycons.dashboard import documents as doc
-from raycons.dashboard import listings, units
+from raycons.dashboard import listings
 from raycons.dashboard.cache import CostlyReading
 from raycons.dashboard.failures import FailedRows, FailedUnits
 from raycons.dashboard.history import RATE_STEPS, History
 from raycons.dashboard.listings import ROWS, SLOW_S, TIMEOUT_S, converted
 from raycons.dashboard.parameters import Missing, Query
-from raycons.errors import Unavailable
+from raycons.dashboard.values import as_text, plain_text
+from raycons.errors import BadArgument, Unavailable
 from raycons.features.jobs.map_batches.handle import AsyncFileJob
 from raycons.features.jobs.maps.handle import retry_until_timeout
-from raycons.features.jobs.maps.units import UnitReader
+from raycons.features.jobs.maps.inputs.digests import key_digest
+from raycons.features.jobs.maps.units import StoredUnit, UnitReader
 from raycons.util.formatting import brief
 from raycons.util.masking import masked
 
 MAX_RUNNING = 20  # units that are shown
 MAX_LATEST = 10  # results
+MAX_LITERAL = 1000  # characters
 
 
 class BatchViews:
@@ -98,7 +103,7 @@ class BatchViews:
         found = await retry_until_timeout(lambda: reader.unit(number), SLOW_S)
         if found is None:
             raise Missing(f"There is no unit {number}: the job has {reader.batch.total:,}.")
-        return units.details(reader, found)
+        return _unit_details(reader, found, listings.ALONE)
 
     @property
     def _failures_error(self) -> str:
@@ -111,7 +116,7 @@ class BatchViews:
             if len(self._numbers) > ROWS:
                 self._numbers.clear()
             self._numbers[asked] = await retry_until_timeout(
-                lambda: self.reader.number_of(*units.keys_of(key)), SLOW_S
+                lambda: self.reader.number_of(*_keys_of(key)), SLOW_S
             )
         if (number := self._numbers[asked]) is None:
             raise Missing(f"No input has the key {brief(masked(key))}.")
@@ -126,7 +131,8 @@ class BatchViews:
     async def _read_latest(self) -> tuple[int, float, list[doc.UnitDetails]]:
         done, reader = self._progress.done, self.reader
         found = await retry_until_timeout(lambda: reader.latest(MAX_LATEST), SLOW_S)
-        return done, time.monotonic(), [units.row(reader, each) for each in found]
+        rows = [_unit_details(reader, each, listings.IN_A_ROW) for each in found]
+        return done, time.monotonic(), rows
 
     async def _rates(self) -> tuple[doc.Series, doc.Series]:
         """Of the units that are done, and of those that fail."""
@@ -142,3 +148,40 @@ class BatchViews:
             history.count("done", now, progress.done, steps=RATE_STEPS)
             history.count("failed", now, progress.failed, steps=RATE_STEPS)
         return history.series("done", now), history.series("failed", now)
+
+
+def _keys_of(text: str) -> list[object]:
+    """The keys that a person may mean by this text.
+
+    >>> _keys_of("ada"), _keys_of("7"), _keys_of("('a.pdf', 7)"), _keys_of("[7]")
+    (['ada'], ['7', 7], ["('a.pdf', 7)", ('a.pdf', 7)], ['[7]'])
+    """
+    if len(text) <= MAX_LITERAL:
+        with suppress(ValueError, TypeError, SyntaxError, MemoryError, RecursionError, BadArgument):
+            key_digest(literal := ast.literal_eval(text))
+            return [text, literal]
+    return [text]
+
+
+def _unit_details(reader: UnitReader, unit: StoredUnit, max_length: int) -> doc.UnitDetails:
+    is_shard = isinstance(reader.batch, AsyncFileJob)  # whose results are in files
+    input = as_text(unit.pickled_input, max_length) if unit.pickled_input else "<a large input>"
+    result = as_text(unit.pickled_result, max_length) if unit.pickled_result else "<a large result>"
+    key = unit.key if isinstance(unit.key, str) else repr(unit.key)
+    return doc.UnitDetails(
+        batch=reader.batch.name,
+        number=unit.number,
+        is_shard=is_shard,
+        key=None if unit.key is None else plain_text(key, max_length),
+        state=unit.state,
+        input=listings.shard_text(unit.pickled_input) if is_shard else input,
+        result=result if unit.state == "done" and not is_shard else None,
+        error=plain_text(unit.error, max_length),
+        traceback=listings.traceback_text(unit.traceback),
+        attempts=unit.attempts,
+        host=unit.host,
+        pid=unit.pid,
+        age_s=unit.age_s if unit.stored_at is None else max(time.time() - unit.stored_at, 0.0),
+        code_version=unit.code_version,
+        is_other_code=unit.is_other_code,
+    )

@@ -9,7 +9,6 @@
 
 recorder        `Recorder`, which writes a program's operations to a file
 recorded        the key-value handles that report to it
-callers         assigns client numbers to concurrent operations
 history         the format of a history
 json_input      reads the histories of other tools
 

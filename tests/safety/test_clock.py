@@ -92,7 +92,7 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
         "cli/transactions.py",
         "runtime/cluster/store_holders.py",
         "dashboard/listings.py",
-        "dashboard/units.py",
+        "dashboard/batch_views.py",
         "features/transactions/other_clusters.py",
         "features/transactions/records.py",
         "features/transactions/registration.py",

@@ -14,7 +14,6 @@ kv               the KV service
 fast_path        plain puts and reads of one key
 ranges           range requests
 steps            turns write requests into transaction steps
-results          turns a transaction's results into its response
 watch            the Watch service
 hub              feeds all watches from one long poll of the leader
 range_index      finds the watched ranges that include a key

@@ -1,10 +1,13 @@
 """Runs a search over many seeds, and confirms each violation by replaying it."""
 
 import contextlib
+import dis
+import inspect
 import time
 from bdb import BdbQuit
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import replace
+from types import CodeType
 from typing import Any
 
 from rich.console import Console
@@ -14,7 +17,6 @@ from raycons.lab.bench.suite.progress import ShowStep, progress_bar
 from raycons.lab.checking.contract import Counterexample, Run, Search
 from raycons.lab.checking.nodes.faults import check_switch
 from raycons.lab.checking.nodes.search import NodeSearch
-from raycons.lab.checking.nondeterminism import likely_cause
 from raycons.lab.checking.result import MAX_VIOLATIONS, CheckResult
 from raycons.lab.checking.variant_search import VariantSearch
 from raycons.lab.experiments.spec import check_count
@@ -25,6 +27,12 @@ MAX_SKIPPED = 10  # the search ends if so many seeds fail to start before one su
 MAX_EXHAUSTED = 10  # or if so many run out of timer calls, which takes long
 BAR_INTERVAL_S = 0.5  # between two updates of the progress, in a terminal or a notebook
 LOG_INTERVAL_S = 30.0  # and elsewhere
+RANDOM = "draw from self.random instead"
+CLOCK = "a simulation has its own clock, which a Node reads as self.now"
+ADVICE = {
+    **dict.fromkeys(["random", "numpy", "secrets", "uuid"], RANDOM),
+    **dict.fromkeys(["time", "datetime"], CLOCK),
+}
 
 
 def check(
@@ -164,3 +172,32 @@ def _progress(total: int, result: CheckResult) -> Iterator[Callable[[], None]]:
                 due_at = time.monotonic() + interval_s
 
         yield show_if_due
+
+
+def likely_cause(protocol: object) -> str:
+    """Guess why runs do not replay: name the method to fix, or else the usual causes."""
+    for _, method in inspect.getmembers(protocol, inspect.isfunction):
+        if (method.__module__ or "").startswith("raycons."):
+            continue
+        for name in _global_names(method.__code__):
+            if (package := _package_of(method.__globals__.get(name))) in ADVICE:
+                return f"The likely cause is that {method.__name__} uses {name}: {ADVICE[package]}."
+    return (
+        "The likely cause is state that outlives a run, in a class attribute or a global. Others "
+        "are randomness that is not from self.random, the real clock, and the order of a set of "
+        "strings, which differs between processes."
+    )
+
+
+def _global_names(code: CodeType) -> Iterator[str]:
+    for instruction in dis.get_instructions(code):
+        if instruction.opname == "LOAD_GLOBAL":
+            yield instruction.argval
+        elif isinstance(instruction.argval, CodeType):  # a lambda or a comprehension
+            yield from _global_names(instruction.argval)
+
+
+def _package_of(value: object) -> str:
+    owner = getattr(value, "__self__", value)  # `random.random` is a method of a hidden instance
+    module = inspect.getmodule(owner) or inspect.getmodule(type(owner))
+    return module.__name__.partition(".")[0] if module else ""

@@ -9,7 +9,7 @@ import pytest
 import raycons
 from raycons.lab import Experiment, Raft, check
 from raycons.lab.checking import driver
-from raycons.lab.checking.nondeterminism import likely_cause
+from raycons.lab.checking.driver import likely_cause
 from raycons.lab.checking.variant_search import VariantSearch
 from tests.lab.experiments.variants import ElectedByHalf
 

@@ -5,8 +5,7 @@ from random import Random
 import pytest
 
 from raycons.errors import StoreCorrupt, StoreError, StoreFull
-from raycons.lab.simulation.environment.disk import Disk
-from raycons.lab.simulation.environment.torn_writes import WrittenBatch, read_back
+from raycons.lab.simulation.environment.disk import Disk, WrittenBatch, read_back
 from raycons.lab.simulation.world import Violation, World
 from raycons.runtime.store import wal
 from raycons.runtime.store.contract import Batch, Space

@@ -3,7 +3,7 @@
 Written data is visible at once, as in RocksDB: it is in the operating system's memory. A crash of
 the host leaves a prefix of the batches: at least those that a finished sync covered, at most all.
 The store's contract promises exactly that. Sometimes the shipped write-ahead log decides which
-prefix, by reading back a log with a torn end (`torn_writes`).
+prefix, by reading back a log with a torn end (`read_back`).
 
 The disk also fails: a write or sync ends with an I/O error (`fail_after`), the disk is full
 (`full`), a record is damaged (`corrupt_record`), or a crash loses what a finished sync covered
@@ -12,13 +12,25 @@ If a write fails, the earlier writes of the same turn stay.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from random import Random
+from typing import NamedTuple
+
+import msgspec
 
 from raycons.errors import StoreCorrupt, StoreError, StoreFull
-from raycons.lab.simulation.environment.torn_writes import WrittenBatch, read_back
-from raycons.lab.simulation.world import World
-from raycons.runtime.store.contract import DELETE, DELETE_RANGE, PUT, Batch, Space, Store, StoreView
+from raycons.lab.simulation.world import Violation, World
+from raycons.runtime.store import wal
+from raycons.runtime.store.contract import (
+    DELETE,
+    DELETE_RANGE,
+    PUT,
+    Batch,
+    Operation,
+    Space,
+    Store,
+    StoreView,
+)
 from raycons.runtime.store.memory import MemoryStore
 
 MAX_LOST_BATCHES = 40  # how many batches a disk may lose though it reported them as durable
@@ -27,6 +39,12 @@ LONG_SYNC_S = 0.5
 Undo = Batch
 Pairs = Iterator[tuple[bytes, bytes]]
 Verifier = Callable[[Space, Pairs], Pairs]
+
+SECTOR_BYTES = 512
+SALT = 0x5A17
+NAME = "the simulated log"
+
+_encode = msgspec.msgpack.Encoder().encode
 
 
 class Disk:
@@ -326,3 +344,56 @@ def _ignore_batch(batch: Batch) -> None:
 
 def _ignore(error: StoreError) -> None:
     """Ignore the failure: no process uses this disk yet."""
+
+
+class WrittenBatch(NamedTuple):
+    """A batch in the log, and the number of durable batches when it was written."""
+
+    batch: Batch
+    durable: int
+
+
+def read_back(first: int, unsynced: Sequence[WrittenBatch], random: Random) -> int:
+    """How many of the unsynced batches, from number `first` on, are still complete.
+
+    A disk writes sectors in any order. After a power failure, any of the unsynced sectors may be
+    missing, and the shipped code of `store.wal` must find the batches that are still complete.
+    Raises Violation if the reader returns what was not written, or reports the torn end as damage.
+    """
+    log = _encode_record(Batch(), first - 1, 0)  # the last one that was synced
+    synced_bytes = len(log)
+    for number, written in enumerate(unsynced, first):
+        log += _encode_record(written.batch, number, written.durable)
+    _tear(log, synced_bytes, random)
+    try:
+        found, _ = wal.recover({NAME: bytes(log)}, SALT, first - 1)
+    except StoreCorrupt as error:
+        raise Violation("torn-batch", f"a torn tail is treated as corruption: {error}") from error
+    for record, written in zip(found, unsynced, strict=False):
+        if _decode_operations(record) != written.batch.operations:
+            raise Violation("torn-batch", f"batch {record.sequence} is read back as another one")
+    return len(found)
+
+
+def _decode_operations(record: wal.WalRecord) -> list[Operation] | None:
+    try:
+        return record.operations()
+    except msgspec.DecodeError:
+        return None
+
+
+def _encode_record(batch: Batch, number: int, durable: int) -> bytearray:
+    payload = _encode(batch.operations)
+    record = bytearray(wal.HEADER_BYTES) + payload
+    record += bytes(-len(payload) % wal.ALIGNMENT)
+    wal.seal_record(record, len(payload), SALT, number, durable)
+    return record
+
+
+def _tear(log: bytearray, begin: int, random: Random) -> None:
+    """Replace some sectors from `begin` on by zeros, as if they had not been written."""
+    share = random.random()
+    for sector in range(begin // SECTOR_BYTES * SECTOR_BYTES, len(log), SECTOR_BYTES):
+        if random.random() < share:
+            start, end = max(sector, begin), min(sector + SECTOR_BYTES, len(log))
+            log[start:end] = bytes(end - start)

@@ -2,7 +2,7 @@
 
 Some names are from the Raft paper's figure 3. There are more invariants in `raft_local_state` (what
 replicas conclude from messages), `crash_consistency` (the content of disks), `replica_states` (the
-replicated state) and `torn_writes` (what is left of a log after a power failure):
+replicated state) and `disk.read_back` (what is left of a log after a power failure):
 
     election-safety          one leader a term, elected by a quorum of durable votes
     vote-once                a replica votes once in a term, and answers when the vote is on disk

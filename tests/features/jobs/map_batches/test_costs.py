@@ -115,8 +115,8 @@ def test_text_with_a_failed_row_in_each_shard_is_downloaded_three_times_at_most(
     )
     monkeypatch.setattr(reading, "SAMPLE_BYTES", 32 << 12)
     monkeypatch.setattr(ranges, "BLOCK_BYTES", 1 << 12)
-    for module in (text.__name__, "raycons.features.jobs.input_files.tables.counting"):
-        monkeypatch.setattr(f"{module}.CHUNK_BYTES", 1 << 12)
+    for module in (text, reading):
+        monkeypatch.setattr(module, "CHUNK_BYTES", 1 << 12)
     if is_large:  # too large to count, and shared by five workers
         monkeypatch.setattr("raycons.features.jobs.map_batches.core.cutting.COUNTED_BYTES", 1 << 14)
         monkeypatch.setattr(

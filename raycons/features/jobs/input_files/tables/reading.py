@@ -3,8 +3,10 @@
 import contextlib
 import logging
 import lzma
+import math
 import sys
 import zlib
+from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import IO, Any
@@ -22,11 +24,12 @@ from raycons.features.jobs.input_files.tables.columns import (
     given_types,
     overridden,
 )
-from raycons.features.jobs.input_files.tables.counting import count_records, index_parts
 from raycons.features.jobs.input_files.tables.csv import CsvFile
 from raycons.features.jobs.input_files.tables.formats import format_of
 from raycons.features.jobs.input_files.tables.jsonl import JsonArrayFile, JsonLinesFile
+from raycons.features.jobs.input_files.tables.line_index import line_index
 from raycons.features.jobs.input_files.tables.options import DEFAULTS, ReadOptions
+from raycons.features.jobs.input_files.tables.records import Syntax, scan
 from raycons.features.jobs.input_files.tables.shards import (
     TARGET_SHARDS,
     BadRow,
@@ -37,12 +40,13 @@ from raycons.features.jobs.input_files.tables.shards import (
     Shard,
     shard_bytes_for,
 )
-from raycons.features.jobs.input_files.tables.text import Malformed, Text
+from raycons.features.jobs.input_files.tables.text import CHUNK_BYTES, Malformed, Text
 
 logger = logging.getLogger(__name__)
 
 SAMPLE_FILES = 32
 SAMPLE_BYTES = 32 << 20  # of all these files together
+COUNT_SAMPLE_BYTES = 4 << 20  # of a plain file that is too large to count
 
 # The errors of the stream itself are none of these.
 _DAMAGE = (pa.ArrowException, OSError, EOFError, zlib.error, lzma.LZMAError)
@@ -157,14 +161,14 @@ def scan_rows(file: File, max_bytes: int, options: ReadOptions = DEFAULTS) -> Ro
         return RowCount((rows,))
     with _opened(file) as stream:
         syntax = _open_text(file, stream, options)
-        return count_records(syntax, file.size, max_bytes, stream.tell) if syntax else RowCount(())
+        return _count_records(syntax, file.size, max_bytes, stream.tell) if syntax else RowCount(())
 
 
 def index_lines(file: File, parts: int, options: ReadOptions) -> tuple[tuple[int, int], ...]:
     """Index the even parts of a plain text file. If that fails, its workers will report why."""
     with contextlib.suppress(FileChanged, FileDamaged, FileUnreachable), _opened(file) as stream:
         if syntax := _open_text(file, stream, options):
-            return index_parts(syntax, parts)
+            return _index_parts(syntax, parts)
     return ()
 
 
@@ -261,3 +265,38 @@ def _extents(shard: Shard) -> Iterator[tuple[Shard, int, int, int]]:
     for number, total, first, end in shard.span.extents if shard.span else ():
         yield Shard(shard.file, number, total), first, end, position - first
         position += end - first
+
+
+def _count_records(
+    syntax: Syntax, size_bytes: int, max_bytes: int, bytes_read: Callable[[], int]
+) -> RowCount:
+    """Count the rows in each even part of a file, or estimate them if its text is too long.
+
+    `bytes_read` returns the position in the file as it is stored.
+    """
+    can_seek, max_bytes = syntax.text.is_plain, max(max_bytes, CHUNK_BYTES)
+    if can_seek and size_bytes > max_bytes:
+        max_bytes = min(max_bytes, COUNT_SAMPLE_BYTES)
+    parts = math.ceil(size_bytes / CHUNK_BYTES) if can_seek else 1
+    ends = [*(size_bytes * number // parts for number in range(1, parts)), math.inf]
+    counts, part = [0] * parts, 0
+    for _, block in scan(syntax, syntax.start):
+        offset = block.offset
+        for record in syntax.split(block):
+            while offset >= ends[part]:
+                part += 1
+            counts[part] += syntax.is_row(record)
+            offset += len(record) + 1
+        if offset > max_bytes + 1:  # the last line may have got a line feed
+            rows = sum(counts) * size_bytes // (offset if can_seek else bytes_read())
+            return RowCount((rows,), can_seek, is_exact=False)
+    lines = line_index(syntax.file, syntax.text.options).copy()
+    return RowCount((*counts,), can_seek, lines=(*sorted(lines.items()),))
+
+
+def _index_parts(syntax: Syntax, parts: int) -> tuple[tuple[int, int], ...]:
+    """Scan a whole file, and return an entry of the `line_index` just before each even part."""
+    blocks = [(block.offset, line) for line, block in scan(syntax, syntax.start)]
+    starts = (syntax.file.size * number // parts for number in range(parts))
+    counts = {bisect_right(blocks, start, key=lambda each: each[0]) for start in starts}
+    return (*(blocks[count - 1] for count in sorted(counts) if count),)

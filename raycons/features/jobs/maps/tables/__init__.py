@@ -3,13 +3,11 @@
 methods       `to_pandas`, `export` and `write_parquet`
 items         the pairs of `batch.items()`
 rows          reads the finished units
-building      builds a table from them, or its first rows for a notebook
+building      builds a DataFrame or a file from them, or the first rows for a notebook
 values        splits a value into fields that a file can hold
 columns       the names of the columns
-frames        a DataFrame; only this needs pandas
 shapes        infers the type of each column
 spool         keeps the rows on disk until all columns are known
 parquet       writes Parquet; only this needs pyarrow
-text          writes JSON Lines and CSV
-destinations  writes a file atomically, in a folder or a bucket
+destinations  writes a file atomically, in a folder or a bucket; JSON Lines and CSV
 """

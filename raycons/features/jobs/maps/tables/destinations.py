@@ -1,31 +1,96 @@
-"""The file of an export, in a folder or a bucket. It appears whole, in place of an earlier one."""
+"""Writes the file of an export, in a folder or a bucket. It replaces an earlier one atomically."""
 
+import math
 import os
 import re
 import secrets
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator
+import warnings
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import timedelta
+from decimal import Decimal
 from functools import partial
 from hashlib import blake2b
 from importlib.util import find_spec
 from pathlib import Path
-from typing import IO
+from typing import IO, Any, Protocol
 
 from raycons.errors import BadArgument, OutputUnreachable, Unsupported
 from raycons.features.buckets.addresses import file_address, is_in_cloud
 from raycons.features.buckets.errors import cause_of
 from raycons.features.jobs.maps.tables.spool import Spool
-from raycons.features.jobs.maps.tables.text import PlainRows, write_csv, write_jsonl
+from raycons.features.jobs.maps.tables.values import as_json, as_text
 from raycons.runtime.system import disks
 from raycons.util.formatting import brief
+from raycons.util.spreadsheets import escape_formula
 
 REQUEST = timedelta(minutes=5)  # for one piece
 PIECE_BYTES, PIECES_AT_ONCE = 8 << 20, 2
 MAX_PIECES = 9000  # S3 accepts 10,000
 MAX_NAME_BYTES = 150
+
+
+class PlainRows(Protocol):
+    """A table of plain values and decimals."""
+
+    @property
+    def names(self) -> list[str]:
+        """The names of the columns."""
+
+    def chunks(self) -> Iterator[list[list[Any]]]:
+        """Yield the values of each column, for some rows at a time."""
+
+
+def write_jsonl(rows: PlainRows, sink: IO[bytes]) -> None:
+    """Write an object for each row, with all columns."""
+    names = rows.names
+    for chunk in rows.chunks():
+        for row in zip(*chunk, strict=True):
+            sink.write(as_json(dict(zip(names, row, strict=True))) + b"\n")
+
+
+def write_csv(rows: PlainRows, sink: IO[bytes]) -> None:
+    """Write a line with the names of the columns, and one for each row, in UTF-8.
+
+    No text in it is a formula of a spreadsheet.
+    """
+    names, escaped = rows.names, Counter[str]()
+
+    def line(values: Sequence[Any]) -> bytes:
+        cells = [*map(_cell, values)]
+        for name, value, cell in zip(names, values, cells, strict=True):
+            if cell.startswith("\"'") and not as_text(value).startswith("'"):
+                escaped[name] += 1
+        return (",".join(cells) + "\r\n").encode()
+
+    sink.write(line(names))
+    for chunk in rows.chunks():
+        sink.writelines(map(line, zip(*chunk, strict=True)))
+    if count := escaped.total():
+        warnings.warn(
+            f"the CSV export adds an apostrophe to {count:,} cell{'s' * (count > 1)} in "
+            f"{brief([*escaped])} that a spreadsheet could run as a formula. To keep the text "
+            "unchanged, export to .jsonl or .parquet",
+            RuntimeWarning,
+            stacklevel=1,
+        )
+
+
+def _cell(value: Any) -> str:
+    """A cell. Text is always in quotes, so an empty one differs from a missing value.
+
+    >>> print(*map(_cell, [-1, "-1", " =A1", True, ["a"], ""]))
+    -1 "'-1" "' =A1" true "[""a""]" ""
+    """
+    if value is None or (type(value) is float and math.isnan(value)):
+        return ""
+    text = as_text(value)
+    if type(value) in (bool, int, float, Decimal):
+        return text
+    return '"' + escape_formula(text).replace('"', '""') + '"'
 
 
 def _write_parquet(spool: Spool, sink: IO[bytes]) -> None:

@@ -23,12 +23,11 @@ from hypothesis import strategies as st
 
 from raycons.errors import OutputUnreachable
 from raycons.features.jobs.input_files.file import File
-from raycons.features.jobs.maps.tables.destinations import Destination
-from raycons.features.jobs.maps.tables.frames import FrameBuilder
+from raycons.features.jobs.maps.tables.building import FrameBuilder
+from raycons.features.jobs.maps.tables.destinations import Destination, write_csv, write_jsonl
 from raycons.features.jobs.maps.tables.parquet import write_parquet
 from raycons.features.jobs.maps.tables.rows import Row
 from raycons.features.jobs.maps.tables.spool import Spool
-from raycons.features.jobs.maps.tables.text import write_csv, write_jsonl
 
 pytestmark = pytest.mark.filterwarnings("ignore:the CSV export")
 
