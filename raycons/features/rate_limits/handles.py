@@ -10,11 +10,9 @@ pickled.
 
 # ruff: noqa: ASYNC109 - these timeouts leave a defined state
 
-from __future__ import annotations
-
 import math
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Self, overload
+from typing import Any, Self, overload
 
 from raycons.errors import BadArgument, NotApplied, Unsupported
 from raycons.features.kv.builder import check_whole_number, timeout_seconds
@@ -23,6 +21,7 @@ from raycons.features.rate_limits.permit_pool import PermitReceipt
 from raycons.runtime.client.blocking import BlockingClient, inherit_docstrings
 from raycons.runtime.client.names import check_length, decode_name, name_bytes
 from raycons.runtime.client.not_picklable import NotPicklable
+from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.state_machines.kv.rate_limits.messages import (
     MAX_PERMITS,
     MAX_WINDOW_US,
@@ -30,9 +29,6 @@ from raycons.runtime.state_machines.kv.rate_limits.messages import (
 )
 from raycons.util.formatting import brief
 from raycons.util.numeric import real_number
-
-if TYPE_CHECKING:
-    from raycons.runtime.client.shell import AsyncClient
 
 MAX_NAME_BYTES = 1024
 

@@ -1,14 +1,10 @@
 """Runs a function for `map_batches` on the first rows of its inputs, in the calling process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
+from raycons.features.jobs.input_files.listing import Source
 from raycons.features.jobs.input_files.tables.formats import require_pyarrow
-
-if TYPE_CHECKING:
-    from raycons.features.jobs.input_files.listing import Source
 
 
 def preview(

@@ -12,14 +12,12 @@ A child lacks the member's threads and open files, so its outcome may be wrong. 
 tries a query, and the member runs it again, unless it is known to be deadly or slow.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import astuple
@@ -27,10 +25,7 @@ from msgspec.structs import astuple
 from raycons.config import MIB
 from raycons.runtime.objects.process.host import CALL_LIMIT_S, Host
 from raycons.runtime.state_machines.kv.objects import CallOutcome, Examine, Query, Status
-from raycons.runtime.system.forks import SMALL_BYTES, End, allow_waiting
-
-if TYPE_CHECKING:
-    from raycons.runtime.system.forks import Child
+from raycons.runtime.system.forks import SMALL_BYTES, Child, End, allow_waiting
 
 ANSWER_BYTES = 2 * MIB  # queries after this many bytes of results are left for the next request
 SLOW_S = 0.2  # after this time, the queries behind a slow one get another child

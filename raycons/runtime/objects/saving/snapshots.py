@@ -14,7 +14,6 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -25,10 +24,7 @@ from raycons.runtime.objects.running.instance import Instance
 from raycons.runtime.objects.saving.threads import is_bound_to_process, is_bound_to_thread
 from raycons.runtime.state_machines.journal import in_pieces
 from raycons.runtime.state_machines.kv.objects import Divergence, StoppingDivergence
-from raycons.runtime.system.forks import End, needs_parent
-
-if TYPE_CHECKING:
-    from raycons.runtime.system.forks import Child
+from raycons.runtime.system.forks import Child, End, needs_parent
 
 log = logging.getLogger(__name__)
 
