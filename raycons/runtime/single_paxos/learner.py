@@ -15,7 +15,6 @@ class LearnerProcess:
     """One learner, on the event loop of its actor."""
 
     def __init__(self, spec: SynodSpec, id: LearnerId) -> None:
-        self._spec = spec
         self._id = id
         self._post = Messenger(spec, id, spec.asker_name(id))
         self._role = Learner(spec.settings.quorums)

@@ -19,7 +19,6 @@ class ProposerProcess:
     """One proposer, on the event loop of its actor. A new process never reuses old ballots."""
 
     def __init__(self, spec: SynodSpec, id: ProposerId, nonces: Nonces) -> None:
-        self._spec = spec
         self._nonces = nonces
         self._post = Messenger(spec, id, spec.asker_name(id))
         self._role = Proposer(id, secrets.randbits(63), spec.settings.quorums, SystemRandom())

@@ -89,7 +89,7 @@ class EtcdLedger(Ledger):
         """See Ledger; with that of the watch, which must still run."""
         return [*await super().proofs(cluster), await self.watch_proof()]
 
-    async def watch_proof(self, catch_up_s: float = CATCH_UP_S) -> Proof:
+    async def watch_proof(self) -> Proof:
         """Whether the watch has returned every acknowledged write once, whole, and in order."""
         acknowledged = {
             client * _PER_CLIENT + number: revision
@@ -98,7 +98,7 @@ class EtcdLedger(Ledger):
             if revision > 0
         }
         newest = max(acknowledged.values(), default=0)
-        for _ in range(round(catch_up_s / PAUSE_S)):
+        for _ in range(round(CATCH_UP_S / PAUSE_S)):
             if self._compacted or (self._seen[-1].revision if self._seen else 0) >= newest:
                 break
             await asyncio.sleep(PAUSE_S)

@@ -182,7 +182,7 @@ def test_a_restart_behind_a_partition_reconnects_after_the_healing(lab: Lab) -> 
     lab.pass_time(0.5)
     assert lab.ends[1].peers == set()
     lab.network.heal()
-    assert lab.network.is_fully_connected
+    assert not lab.network.is_blocked(1, 2)
     lab.pass_time(0.5)
     assert lab.ends[1].peers == {2, 3}
     assert [peer for peer, _ in lab.ends[2].lost] == [1]

@@ -315,11 +315,6 @@ class Network:
         """Whether the link between two endpoints is blocked, in either direction."""
         return (one, other) in self._blocked or (other, one) in self._blocked
 
-    @property
-    def is_fully_connected(self) -> bool:
-        """Whether no link is blocked."""
-        return not self._blocked
-
 
 def replica_at(address: EndpointId) -> ReplicaId:
     """The replica id of the member's process, or impostor, at this address."""

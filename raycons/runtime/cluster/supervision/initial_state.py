@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Iterable
 from itertools import count
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -15,8 +14,6 @@ if TYPE_CHECKING:
     from raycons.runtime.cluster.member_actors import MemberActors
     from raycons.runtime.member.serving.archiving import Link
     from raycons.runtime.transport.contract import PeerId
-
-log = logging.getLogger(__name__)
 
 
 class InitialState(NamedTuple):
