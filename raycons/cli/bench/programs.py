@@ -165,7 +165,7 @@ def _compare_files(
     elif case == "situations":
         if rows or minio:
             raise click.UsageError("--case situations uses its own files: omit --units and --minio")
-        with progress("six situations") as done:
+        with progress("the runs of six situations, for each system") as done:
             seen = sorted(observe_situations(systems, done), key=lambda each: each.situation)
         emit(seen, form, lambda: _files_table(f"a job of {ROWS:,} rows", seen))
     else:

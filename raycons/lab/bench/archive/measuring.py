@@ -9,6 +9,7 @@ repeated     the work of a map that is done again after the loss of everything
 import asyncio
 import bisect
 import contextlib
+import itertools
 import os
 import shutil
 import time
@@ -25,13 +26,19 @@ from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError
 from raycons.features.archive.running.actor import run_archiver
 from raycons.lab.bench.archive.minio import S3Server, minio_server
-from raycons.lab.bench.archive.proxy import Proxy, proxy_to
+from raycons.lab.bench.archive.proxy import proxy_to
 from raycons.lab.bench.harness.arena import private_ray
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.harness.workload import summarize
 from raycons.lab.bench.keys.loads import write_load
-from raycons.lab.bench.runs import Figures, Report, run_case, run_cases
-from raycons.lab.bench.suite.records import spread
+from raycons.lab.bench.runs import (
+    Figures,
+    Report,
+    no_progress,
+    run_blocking_cases,
+    run_case,
+    run_cases,
+)
 from raycons.lab.chaos.losses.run import LossPlan, run_losses
 from raycons.runtime.system.own import peak_bytes, shared_bytes
 
@@ -182,8 +189,8 @@ def lags_s(samples: Sequence[Sample]) -> list[float]:
 
 
 def _lag(server: S3Server, plan: ArchivePlan) -> Report:
-    async def measure(site: _Site, proxy: Proxy) -> Report:
-        seconds = plan.seconds * plan.rounds
+    async def one_round() -> Figures:
+        seconds = plan.seconds * plan.rounds  # a short round has too few samples for a p99
         async with site.cluster("distant", server.new_url()) as cluster:
             began = time.monotonic()
             lags = lags_s(await _samples_under_load(cluster, seconds))
@@ -200,7 +207,7 @@ def _lag(server: S3Server, plan: ArchivePlan) -> Report:
         }
 
     with proxy_to(server.port, DELAY_S) as proxy, _site(server._replace(port=proxy.port)) as site:
-        return uvloop.run(measure(site, proxy))
+        return {**uvloop.run(run_case(one_round)).rounds[0].figures}
 
 
 async def _samples_under_load(cluster: AsyncCluster, seconds: float) -> list[Sample]:
@@ -222,7 +229,9 @@ async def _samples_under_load(cluster: AsyncCluster, seconds: float) -> list[Sam
 
 def _continuing(server: S3Server, plan: ArchivePlan) -> Report:
     async def measure(site: _Site) -> Report:
-        return await _small(site, plan.rounds) | await _large(site, plan.size_mib)
+        small = await _small(site, plan.rounds)
+        large = await run_case(partial(_large, site, plan.size_mib))
+        return {**small, **large.rounds[0].figures}
 
     with _site(server) as site:
         return uvloop.run(measure(site))
@@ -244,7 +253,7 @@ async def _small(site: _Site, rounds: int) -> Report:
     return (await run_case(one_round, rounds)).spreads(new_start_s=2, small_continue_s=2)
 
 
-async def _large(site: _Site, size_mib: int) -> Report:
+async def _large(site: _Site, size_mib: int) -> Figures:
     url, keys = site.server.new_url(), size_mib * MIB // LARGE_VALUE_BYTES
 
     async def write(cluster: AsyncCluster, first: int) -> None:
@@ -278,14 +287,22 @@ async def _archiver_memory(cluster: AsyncCluster) -> tuple[int, int]:
 
 
 def _repeated(server: S3Server, plan: ArchivePlan) -> Report:
-    # Only the map runs, and for longer than may be repeated: `sync` would wake the archiver.
-    losses = LossPlan(losses=plan.rounds, parts=(), work_s=(4.0, 6.0), interrupts_starts=False)
-    with scratch_directory("loss") as scratch, _environment(server.environment):
-        settings = {"archive": server.new_url()}
-        report = run_losses(settings, losses, scratch=scratch, progress=lambda done, doing: None)
-    if not report.verdict:
-        raise ClusterError("; ".join(each.detail for each in report.proofs if not each.holds))
-    return {"repeated_s": spread(report.repeated_s, 2)}  # by each worker, after each loss
+    seeds = itertools.count()  # so that each loss comes at another moment
+
+    def one_loss() -> Figures:
+        # Only the map runs, and for longer than may be repeated: `sync` would wake the archiver.
+        loss = LossPlan(
+            losses=1, seed=next(seeds), parts=(), work_s=(4.0, 6.0), interrupts_starts=False
+        )
+        with scratch_directory("loss") as scratch, _environment(server.environment):
+            settings = {"archive": server.new_url()}
+            report = run_losses(settings, loss, scratch=scratch, progress=lambda done, doing: None)
+        if not report.verdict:
+            raise ClusterError("; ".join(each.detail for each in report.proofs if not each.holds))
+        return {"repeated_s": report.repeated_s[0]}  # by each worker
+
+    results = run_blocking_cases({"loss": one_loss}, plan.rounds, no_progress)
+    return results["loss"].spreads(repeated_s=2)
 
 
 PARTS: Mapping[str, Callable[[S3Server, ArchivePlan], Report]] = {
