@@ -3,7 +3,7 @@
 import msgspec
 
 from benchmarks.studies.state_machine import Row
-from raycons.lab.bench.availability.partition import CapReport
+from raycons.lab.bench.availability.partition_report import CapReport
 from raycons.lab.bench.suite.records import spread
 from tools.figures.cells import Bench, Report, Rows, command, median, printed, ranged
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -15,8 +16,7 @@ from raycons.cli.output import Format, emit, format_option, note
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raycons.aio import AsyncCluster
-    from raycons.lab.bench.availability.partition import CapReport, Cut
+    from raycons.lab.bench.availability.partition_report import CapReport
 
 
 @click.command()
@@ -65,22 +65,13 @@ def cap(
     answered, their latency, and how stale the answers were. A running cluster (--name) must have
     fault injection enabled.
     """
-    from raycons.lab.bench.availability.partition import cap_report
-    from raycons.lab.bench.availability.partition_records import begin_records, save_results
+    from raycons.lab.bench.availability.partition_report import begin_records, cap_report
 
-    records = (
-        None if out is None else begin_records(out, seconds=seconds, rate=rate, max_lag_s=max_lag)
-    )
-
-    async def measure(cluster: AsyncCluster) -> tuple[CapReport, Cut]:
-        return await cap_report(
-            cluster, seconds=seconds, rate=rate, max_lag_s=max_lag, leader=not keep_leader
-        )
-
-    shape = replace(place.shape, fault_injection=True)
-    report, cut = on_cluster(place._replace(shape=shape), measure)
+    load = {"seconds": seconds, "rate": rate, "max_lag_s": max_lag}
+    records = None if out is None else begin_records(out, **load)
+    measure = partial(cap_report, leader=not keep_leader, records=records, **load)
+    report = on_cluster(place._replace(shape=replace(place.shape, fault_injection=True)), measure)
     if records is not None:
-        save_results(records, report, cut)
         note(f"saved; run `raycons report {out}` to plot the requests over time")
     emit(report, form, lambda: _render_report(report))
 

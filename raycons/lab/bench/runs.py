@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from raycons.lab.bench.suite.plan import Plan, PlannedCase
 from raycons.lab.bench.suite.records import Case, MemoryStore, Result, ResultStore
-from raycons.lab.bench.suite.runner import Measurement, missing_rounds, run_rounds
+from raycons.lab.bench.suite.runner import Measure, Measurement, missing_rounds, run_rounds
 from raycons.runtime.cluster.status import ClusterStatus
 
 Figures = Mapping[str, float]  # as in `Round`
@@ -46,7 +46,9 @@ async def run_cases(
     plan = Plan(profile="command", cases=planned, rounds=rounds, is_shuffled=False)
     results, total, deadline = MemoryStore(), rounds * len(cases), time.monotonic() + min_seconds
     while missing := missing_rounds(plan, results):
-        await run_rounds(missing, results, measure, progress=lambda done, _: progress(done, total))
+        await run_rounds(
+            missing, results, measure, progress=lambda done, _: progress(done, total), raises=True
+        )
         if time.monotonic() < deadline:
             plan = replace(plan, rounds=plan.rounds + 1)
     progress(total, total)
@@ -71,15 +73,16 @@ def run_blocking_cases[Name: str](
     return without_loop(run_cases({it: partial(measure, it) for it in cases}, rounds, progress))
 
 
-def save_round(records: ResultStore, measured: Sequence[tuple[PlannedCase, Measurement]]) -> None:
-    """Add a round to these cases of a started suite, which were measured in one go."""
-    by_name = {planned.case.name: one for planned, one in measured}
+async def run_once(
+    cases: Sequence[PlannedCase], records: ResultStore | MemoryStore, measure: Measure
+) -> list[Result]:
+    """Measure the only round of cases that a report can show, in order. Raises their errors.
 
-    async def measure(planned: PlannedCase, _: int) -> Measurement:
-        return by_name[planned.case.name]
-
-    rounds = [(0, planned) for planned, _ in measured]
-    without_loop(run_rounds(rounds, records, measure, progress=lambda done, name: None))
+    A directory must hold a started suite. The round replaces that of an earlier run.
+    """
+    rounds = [(0, planned) for planned in cases]
+    await run_rounds(rounds, records, measure, progress=lambda done, name: None, raises=True)
+    return [result for planned in cases if (result := records.result(planned.case.name))]
 
 
 def without_loop[T](run: Coroutine[Any, Any, T]) -> T:

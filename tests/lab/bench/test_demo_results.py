@@ -1,16 +1,20 @@
 """The report of a demonstration: its text, tables and charts agree."""
 
+import asyncio
 import re
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import numpy as np
 import pytest
 
-from raycons.lab.bench.demo.run import save_results
+from raycons.lab.bench.demo.run import demo_plan
 from raycons.lab.bench.harness.workload import ClosedLoopResult
+from raycons.lab.bench.runs import run_once
 from raycons.lab.bench.suite.elections.timeline import failover_measurement
+from raycons.lab.bench.suite.latencies import closed_loop_measurement
 from raycons.lab.bench.suite.records import ResultStore
-from raycons.lab.chaos.proofs import Proof
+from raycons.lab.bench.suite.runner import Measurement, begin_suite
 from raycons.lab.report.content import failovers
 from raycons.lab.report.content.sections import sections
 from raycons.lab.report.loading import read
@@ -25,15 +29,15 @@ def results(tmp_path: Path) -> Path:
     times_s = np.arange(0, 3, 1 / 50_000)
     fault_s = 1.5
     times_s = times_s[(times_s < fault_s) | (times_s > fault_s + SILENCE_S)]
-    save_results(
-        ResultStore(tmp_path),
-        ENVIRONMENT,
-        load=ClosedLoopResult(64, 250_000, 5.0, np.full(250_000, 0.00128)),
-        kills_s=[SILENCE_S, 0.03],
-        partition_s=0.3,
-        around_a_kill=failover_measurement(times_s, fault_s),
-        proofs=[Proof("nothing is lost", True, "900 writes")],
+    measured = (
+        closed_loop_measurement(ClosedLoopResult(64, 250_000, 5.0, np.full(250_000, 0.00128))),
+        Measurement({"p50_ms": 27.5, "max_ms": 30.0}, np.array([SILENCE_S, 0.03])),
+        Measurement({"p50_ms": 300.0, "max_ms": 300.0}, np.array([0.3])),
+        failover_measurement(times_s, fault_s),
     )
+    records, plan = ResultStore(tmp_path), demo_plan()
+    begin_suite(records, plan, ENVIRONMENT)
+    asyncio.run(run_once(plan.cases, records, AsyncMock(side_effect=measured)))
     return tmp_path
 
 

@@ -94,5 +94,6 @@ def test_all_steps_are_done_and_recorded(tmp_path: Path, monkeypatch: pytest.Mon
     assert report.acknowledged > 0
     reading = read(tmp_path)
     assert completeness(reading) == "All 4 planned cases were measured."
+    assert len(reading.suite.claims) == len(report.proofs)
     [failover] = [one for one in reading.results if one.case.family == "failover"]
     assert failover.case.parameters["clients"] == report.clients == run.CLIENTS

@@ -1,23 +1,26 @@
 """The bench of a partition: the age of answers, and what is kept."""
 
+import asyncio
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock, patch
 
 import numpy as np
 import pytest
 from rich.console import Console
 
 from raycons.cli.bench.partition import _render_report
+from raycons.errors import ClusterError
+from raycons.lab.bench.availability import partition_report
 from raycons.lab.bench.availability.partition import (
     SIDES,
     WRITES,
-    CapReport,
     Cut,
     Line,
     _AcknowledgedWrites,
     read_levels,
-    summarize_side,
 )
-from raycons.lab.bench.availability.partition_records import begin_records, save_results
+from raycons.lab.bench.availability.partition_report import CapReport, begin_records, cap_report
+from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.report import write
 
 
@@ -39,35 +42,43 @@ def requests(side: str) -> list[Line]:
     return lines
 
 
-def partition(began_s: float, healed_s: float) -> tuple[CapReport, Cut]:
-    cut = Cut(began_s, healed_s, [line for side in SIDES for line in requests(side)])
-    report = CapReport(
-        served=tuple(summarize_side(line, cut.began_s, cut.healed_s) for line in cut.lines),
-        cut_off=1, cut_off_led=True, seconds=4.0, requests_per_second=20.0, timeout_ms=500.0,
-        replicas=3, protocol="raft",
-    )  # fmt: skip
-    return report, cut
+def cut(began_s: float, healed_s: float) -> Cut:
+    return Cut(began_s, healed_s, [line for side in SIDES for line in requests(side)])
+
+
+def measure(directory: Path, outcome: Cut | Exception) -> CapReport:
+    """The report of a single partition with this outcome."""
+    status = Mock(voters=(1, 2, 3), server=1, leader=1, protocol="raft")
+    cluster = Mock(status=AsyncMock(return_value=status))
+    load = {"seconds": 4.0, "rate": 20.0, "max_lag_s": 1.0}
+    records = begin_records(str(directory), **load)
+    with patch.object(partition_report, "run_partition", AsyncMock(side_effect=[outcome])):
+        return asyncio.run(cap_report(cluster, leader=True, records=records, **load))
 
 
 @pytest.mark.usefixtures("processes")
 def test_a_partition_between_two_requests_is_no_outage(tmp_path: Path) -> None:
-    report, cut = partition(1.01, 1.04)
+    report = measure(tmp_path / "cap", cut(1.01, 1.04))
     assert {one.answered_percent for one in report.served} == {None}
     console = Console(record=True)
     console.print(_render_report(report))
     assert console.export_text().count("no requests") == len(report.served)
-    records = begin_records(str(tmp_path / "cap"), seconds=4.0, rate=20.0, max_lag_s=1.0)
-    save_results(records, report, cut)
+    records = ResultStore(tmp_path / "cap")
     assert not any(result.values("unanswered_percent") for result in records.results())
     assert not write(records.path, None, tmp_path / "report.html").problems
 
 
 @pytest.mark.usefixtures("processes")
 def test_what_was_measured_is_drawn_by_a_report(tmp_path: Path) -> None:
-    report, cut = partition(1.0, 5.0)
-    for _ in range(2):  # a second partition replaces the first
-        records = begin_records(str(tmp_path / "cap"), seconds=4.0, rate=20.0, max_lag_s=1.0)
-        save_results(records, report, cut)
+    measure(tmp_path / "cap", cut(1.0, 4.0))
+    report = measure(tmp_path / "cap", cut(1.0, 5.0))  # a second partition replaces the first
+    with pytest.raises(ClusterError, match="no leader"):  # a failed one does not
+        measure(tmp_path / "cap", ClusterError("no leader"))
+    results = ResultStore(tmp_path / "cap").results()
+    assert [result.values("healed_at_s") for result in results] == [[5.0]] * 10
+    share = {(one.side, one.level): one.answered_percent for one in report.served}
+    assert share["minority", "stale"] == share["majority", WRITES] == 100
+    assert share["minority", WRITES] == 1.4  # the request at the moment of the cut
     page = write(tmp_path / "cap", None, tmp_path / "report.html").page.read_text()
     assert page.count("<figure>") == 6
     assert "Clients with the minority: completed requests" in page

@@ -157,10 +157,10 @@ def test_both_sides_of_a_partition(seconds: float) -> None:
             return 0.25
 
         line = partition.Line("", "stale", run(partition._load(send, 0, 5, rate=40)))
-        one = partition.summarize_side(line, 1.01, 1.01 + seconds)
-        return one.answered_percent, one.p50_ms, one.p99_ms, one.oldest_ms
+        figures = partition.side_measurement(line, 1.01, 1.01 + seconds).figures
+        return tuple(map(figures.get, ("unanswered_percent", "p50_ms", "p99_ms", "oldest_ms")))
 
-    assert served(ModelServer()) == (100, 2, 2, 250)
-    assert served(ModelServer(refuses_every=4)) == (75, 2, 2, 250)
+    assert served(ModelServer()) == (0, 2, 2, 250)
+    assert served(ModelServer(refuses_every=4)) == (25, 2, 2, 250)
     cut_off = ModelServer(stall=Stall(1.01, seconds), timeout_s=partition.TIMEOUT_S)
-    assert served(cut_off) == (0, None, None, None)
+    assert served(cut_off) == (100, None, None, None)

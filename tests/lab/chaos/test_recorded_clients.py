@@ -2,12 +2,12 @@
 
 import asyncio
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from raycons.errors import OutcomeUnknown, Unavailable
 from raycons.lab.bench.demo import run
-from raycons.lab.bench.harness.workload import LoadReport
 from raycons.lab.chaos import recorded_clients
 from raycons.lab.chaos.ledger import Ledger
 from raycons.lab.chaos.proofs import Proof
@@ -139,7 +139,7 @@ def test_what_is_undecided_fails(tmp_path: Path) -> None:
 @pytest.mark.parametrize("holds", [True, False])
 def test_the_verdict_of_the_demo_is_also_theirs(holds: bool) -> None:
     evidence = HistoryResult(Proof(CLAIM, holds, "detail"), 7, None if holds else "/kept.jsonl")
-    load = LoadReport(1, 1.0, 1.0, 1, 1, 1.0)
+    load = Mock(value=lambda figure: 1.0)
     sound = [Proof("every acknowledged write is present", True, "")]
     report = run._report(Ledger(1), sound, evidence, load, [0.1], 0.1, [0.1], 0.1, 0.0)
     assert report.verdict is holds

@@ -5,7 +5,8 @@ import asyncio
 import pytest
 
 from raycons import aio
-from raycons.lab.bench.availability.partition import WRITES, CapReport, cap_report, read_levels
+from raycons.lab.bench.availability.partition import WRITES, read_levels
+from raycons.lab.bench.availability.partition_report import CapReport, cap_report
 from tests.runtime.cluster.cluster_factory import ClusterFactory
 
 
@@ -15,10 +16,7 @@ def test_a_real_partition_shows_the_choice(cluster_factory: ClusterFactory, lead
 
     async def measure() -> CapReport:
         async with await aio.connect(name) as cluster:
-            report, _ = await cap_report(
-                cluster, seconds=2.5, rate=20.0, max_lag_s=0.5, leader=leader
-            )
-            return report
+            return await cap_report(cluster, seconds=2.5, rate=20.0, max_lag_s=0.5, leader=leader)
 
     report = asyncio.run(measure())
     assert report.cut_off_led == leader

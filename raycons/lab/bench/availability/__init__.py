@@ -6,5 +6,5 @@ phases                  splits an interruption into detection, election and firs
 node_failures           failovers after the loss of a Ray node
 figure_16               simulates the elections in that figure of the Raft paper
 partition               both sides of a partition
-partition_records       saves the requests during a partition, for a report
+partition_report        the cases of `bench cap`, and its report
 """

@@ -123,7 +123,9 @@ def elections_report(
     rounds: list[tuple[int, PlannedCase]] = [
         (len(result.rounds) if result else 0, each) for result, each in held
     ]
-    without_loop(run_rounds(rounds, store, measure, progress=lambda done, name: None))
+    without_loop(
+        run_rounds(rounds, store, measure, progress=lambda *_: None, raises=records is None)
+    )
     for each in simulated:
         if (result := store.result(each.case.name)) and result.problem:
             raise BadArgument(result.problem)

@@ -15,14 +15,15 @@ from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Any, NamedTuple
 
-import msgspec
 import numpy as np
 import numpy.typing as npt
 
 from raycons.aio import AsyncCluster
-from raycons.errors import ClusterError, RayconsError
+from raycons.errors import RayconsError
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.keys.loads import ReadFreshness
+from raycons.lab.bench.measures import percentile_ms
+from raycons.lab.bench.suite.runner import Measurement
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.connection import find_live_members, serving_members, transport_to
@@ -57,30 +58,6 @@ class Cut(NamedTuple):
     began_s: float
     healed_s: float
     lines: list[Line]
-
-
-class Served(msgspec.Struct, frozen=True, kw_only=True):
-    """What the clients of one side got at one level while the cluster was cut in two."""
-
-    side: str
-    level: str
-    answered_percent: float | None  # None: no request was due during the partition
-    p50_ms: float | None  # None: there was no answer
-    p99_ms: float | None
-    oldest_ms: float | None  # None for writes, too
-
-
-class CapReport(msgspec.Struct, frozen=True, kw_only=True):
-    """A partition, from both sides."""
-
-    served: tuple[Served, ...]
-    cut_off: int  # the member of the smaller side
-    cut_off_led: bool
-    seconds: float  # the planned duration of the partition
-    requests_per_second: float  # of each client
-    timeout_ms: float
-    replicas: int
-    protocol: str
 
 
 class PartitionedClientTransport:
@@ -272,50 +249,24 @@ async def _load(send: Send, begin: float, end: float, rate: float) -> Answers:
     return np.array(sorted(answers))
 
 
-async def cap_report(
-    cluster: AsyncCluster, *, seconds: float, rate: float, max_lag_s: float, leader: bool
-) -> tuple[CapReport, Cut]:
-    """Cut the leader off, or a follower, and summarize what the clients got meanwhile."""
-    status = await cluster.status()
-    if len(status.voters) < 3:
-        raise ClusterError(f"{len(status.voters)} members have no majority without one of them")
-    followers = [id for id in status.voters if id != status.server]
-    alone = status.server if leader else followers[0]
-    cut = await run_partition(cluster, alone, seconds=seconds, rate=rate, max_lag_s=max_lag_s)
-    report = CapReport(
-        served=tuple(summarize_side(line, cut.began_s, cut.healed_s) for line in cut.lines),
-        cut_off=alone,
-        cut_off_led=alone == status.leader,
-        seconds=seconds,
-        requests_per_second=rate,
-        timeout_ms=1e3 * TIMEOUT_S,
-        replicas=len(status.voters),
-        protocol=status.protocol,
-    )
-    return report, cut
-
-
-def summarize_side(line: Line, began_s: float, healed_s: float) -> Served:
+def side_measurement(line: Line, began_s: float, healed_s: float) -> Measurement:
     """What one client got between two moments, if it asked early enough to be answered by then.
 
     >>> answers = np.array([[1.0, 0.002, 0.0], [2.0, 0.004, 0.5], [3.0, np.nan, np.nan]])
-    >>> one = summarize_side(Line("minority", "stale", answers), 1.5, 4.0)
-    >>> one.answered_percent, one.p50_ms, one.oldest_ms
+    >>> figures = side_measurement(Line("minority", "stale", answers), 1.5, 4.0).figures
+    >>> figures["unanswered_percent"], figures["p50_ms"], figures["oldest_ms"]
     (50.0, 4.0, 500.0)
     """
     asked_s = line.answers[:, 0]
     patience_s = min(TIMEOUT_S, (healed_s - began_s) / 2)
     during = line.answers[(began_s <= asked_s) & (asked_s < healed_s - patience_s)]
     answered = during[during[:, 0] + during[:, 1] <= healed_s]
-    some = len(answered) > 0
-    p50, p99 = np.percentile(answered[:, 1], (50, 99)) if some else (0.0, 0.0)
-    return Served(
-        side=line.side,
-        level=line.level,
-        answered_percent=round(100 * len(answered) / len(during), 1) if len(during) else None,
-        p50_ms=round(1e3 * float(p50), 2) if some else None,
-        p99_ms=round(1e3 * float(p99), 2) if some else None,
-        oldest_ms=round(1e3 * float(answered[:, 2].max()), 1)
-        if some and line.level != WRITES
-        else None,
-    )
+    figures = {}
+    if len(during):
+        figures["unanswered_percent"] = round(100 * (1 - len(answered) / len(during)), 1)
+    if len(answered):
+        figures |= {f"p{at}_ms": round(percentile_ms(answered[:, 1], at), 2) for at in (50, 99)}
+        if line.level != WRITES:
+            figures["oldest_ms"] = round(1e3 * float(answered[:, 2].max()), 1)
+    figures |= {"cut_at_s": round(began_s, 3), "healed_at_s": round(healed_s, 3)}
+    return Measurement(figures, line.answers)

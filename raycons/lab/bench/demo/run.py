@@ -8,7 +8,8 @@ import asyncio
 import contextlib
 import time
 import uuid
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -19,21 +20,19 @@ from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError
 from raycons.lab.bench.availability.failover import Milliseconds, RecoveryTimer, milliseconds
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
-from raycons.lab.bench.availability.phases import Interruption
 from raycons.lab.bench.coordination.handover import KEY, check_mutual_exclusion, measure_handovers
 from raycons.lab.bench.demo.killed_job import check_job_outlives_cluster, check_job_resumes
 from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
-from raycons.lab.bench.harness.workload import ClosedLoopResult, LoadReport, summarize
 from raycons.lab.bench.keys.loads import WARM_UP_S, write_load, write_operation
-from raycons.lab.bench.runs import save_round
-from raycons.lab.bench.suite.elections.cases import election_case, failover_case
+from raycons.lab.bench.runs import run_once
+from raycons.lab.bench.suite.elections.cases import ElectionCase, election_case, failover_case
 from raycons.lab.bench.suite.elections.timeline import record_acknowledgements
 from raycons.lab.bench.suite.environment import describe_environment
-from raycons.lab.bench.suite.latencies import measurement
+from raycons.lab.bench.suite.latencies import closed_loop_measurement
 from raycons.lab.bench.suite.loads.cases import closed_loop_case, with_duration
 from raycons.lab.bench.suite.plan import Plan, PlannedCase
-from raycons.lab.bench.suite.records import CheckResult, Environment, ResultStore
+from raycons.lab.bench.suite.records import CheckResult, Result, ResultStore
 from raycons.lab.bench.suite.runner import Measurement, begin_suite
 from raycons.lab.chaos.faults import FaultKind, fault_on_server, wait_until_healthy
 from raycons.lab.chaos.ledger import Ledger, audit, entries, tallies
@@ -93,7 +92,9 @@ async def run_demo(progress: Progress, records: ResultStore) -> DemoReport:
     Raises ClusterError if the cluster does not serve again. Failed proofs are part of the report.
     """
     began = time.perf_counter()
-    environment = describe_environment()
+    plan = demo_plan()
+    writes, kills, partition, timeline = plan.cases
+    suite = begin_suite(records, plan, describe_environment())
     name = f"demo-{uuid.uuid4().hex[:8]}"
     with (
         scratch_directory("demo") as root,
@@ -103,20 +104,13 @@ async def run_demo(progress: Progress, records: ResultStore) -> DemoReport:
             progress("starting three members on disk")
             cluster = await _start(name, root)
             progress(f"measuring {CLIENTS} clients for {LOAD_S:g} s")
-            async with open_connections(cluster, CLIENTS) as handles:
-                load = await write_load(
-                    *handles, clients=CLIENTS, seconds=LOAD_S, value_bytes=VALUE_BYTES
-                )
+            [load] = await run_once([writes], records, lambda *_: _measure_load(cluster))
             progress("kill -9 of the leader, as clients see it")
-            around = await record_acknowledgements(
-                write_operation(cluster, VALUE_BYTES),
-                LeaderFaultInjector(cluster, "kill", REPLICAS),
-                before_s=OBSERVED_S,
-                after_s=OBSERVED_S,
-                clients=CLIENTS,
-            )
-            ledger = Ledger(CLIENTS)
-            kills, partition_s = await _inject_faults(cluster, ledger, recorded_clients, progress)
+            await run_once([timeline], records, lambda *_: _measure_timeline(cluster))
+            ledger, recovery = Ledger(CLIENTS), RecoveryTimer()
+            async with _running_clients(cluster, ledger, recorded_clients, recovery):
+                measure = partial(_measure_faults, cluster, recovery, progress)
+                await run_once([kills, partition], records, measure)
             progress(f"kill -9 of the lock's holder, {HANDOVERS} times")
             begun = await cluster.kv().put(KEY, b"0")
             handovers_s = await measure_handovers(cluster, HANDOVERS)
@@ -139,19 +133,27 @@ async def run_demo(progress: Progress, records: ResultStore) -> DemoReport:
         proofs.append(await asyncio.to_thread(check_job_outlives_cluster))
         progress("checking the recorded client history")
         evidence = await recorded_clients.check_history()
+    kills_s, [partition_s] = (
+        records.samples(planned.case.name)["0"].tolist() for planned in (kills, partition)
+    )
     report = _report(
-        ledger, proofs, evidence, summarize(load), kills, partition_s, handovers_s, restart_s, began
+        ledger, proofs, evidence, load, kills_s, partition_s, handovers_s, restart_s, began
     )
-    save_results(
-        records,
-        environment,
-        load=load,
-        kills_s=kills,
-        partition_s=partition_s,
-        around_a_kill=around,
-        proofs=report.proofs,
-    )
+    claims = tuple(CheckResult(proof.claim, proof.holds, proof.detail) for proof in report.proofs)
+    records.begin(msgspec.structs.replace(suite, claims=claims))
     return report
+
+
+def demo_plan() -> Plan:
+    """One round each of the load, the kills, the partition, and the writes around a kill."""
+    timeline = failover_case("kill", clients=CLIENTS, connections=1)
+    cases = (
+        with_duration(closed_loop_case("write", clients=CLIENTS), LOAD_S, WARM_UP_S),
+        election_case("kill", trials=KILLS),
+        election_case("partition", trials=1),
+        msgspec.structs.replace(timeline, before_s=OBSERVED_S, after_s=OBSERVED_S),
+    )
+    return Plan(profile="demo", cases=cases, rounds=1)
 
 
 async def _start(name: str, root: Path) -> AsyncCluster:
@@ -160,22 +162,37 @@ async def _start(name: str, root: Path) -> AsyncCluster:
     return cluster
 
 
-async def _inject_faults(
-    cluster: AsyncCluster, ledger: Ledger, recorded_clients: RecordedClients, progress: Progress
-) -> tuple[list[float], float]:
-    """Inject the faults into the leader under load.
+async def _measure_load(cluster: AsyncCluster) -> Measurement:
+    async with open_connections(cluster, CLIENTS) as handles:
+        load = await write_load(*handles, clients=CLIENTS, seconds=LOAD_S, value_bytes=VALUE_BYTES)
+    return closed_loop_measurement(load)
 
-    Returns how many seconds each kill, and the partition, interrupted the clients.
-    """
-    recovery = RecoveryTimer()
-    async with _running_clients(cluster, ledger, recorded_clients, recovery):
-        kills = []
-        for number in range(1, KILLS + 1):
-            progress(f"kill -9 of the leader under load, {number} of {KILLS}")
-            kills.append(await _failover_trial(cluster, "kill", recovery))
-        progress("disconnecting the leader under load")
-        partition = await _failover_trial(cluster, "partition", recovery)
-    return [kill.seconds for kill in kills], partition.seconds
+
+async def _measure_timeline(cluster: AsyncCluster) -> Measurement:
+    return await record_acknowledgements(
+        write_operation(cluster, VALUE_BYTES),
+        LeaderFaultInjector(cluster, "kill", REPLICAS),
+        before_s=OBSERVED_S,
+        after_s=OBSERVED_S,
+        clients=CLIENTS,
+    )
+
+
+async def _measure_faults(
+    cluster: AsyncCluster, recovery: RecoveryTimer, progress: Progress, planned: PlannedCase, _: int
+) -> Measurement:
+    """Inject the faults of a case into the leader, and measure how long each interrupts clients."""
+    assert isinstance(planned, ElectionCase)
+    waits_s = []
+    for number in range(1, planned.trials + 1):
+        if planned.fault == "kill":
+            progress(f"kill -9 of the leader under load, {number} of {planned.trials}")
+            waits_s.append(await _failover_trial(cluster, "kill", recovery))
+        else:
+            progress("disconnecting the leader under load")
+            waits_s.append(await _failover_trial(cluster, "partition", recovery))
+    whole = milliseconds(waits_s)
+    return Measurement({"p50_ms": whole.p50, "max_ms": whole.max}, np.array(waits_s))
 
 
 @contextlib.asynccontextmanager
@@ -207,13 +224,11 @@ async def _running_clients(
             stopping = True
 
 
-async def _failover_trial(
-    cluster: AsyncCluster, kind: FaultKind, recovery: RecoveryTimer
-) -> Interruption:
+async def _failover_trial(cluster: AsyncCluster, kind: FaultKind, recovery: RecoveryTimer) -> float:
     await asyncio.sleep(SETTLE_S)
     fault = fault_on_server(kind, await wait_until_healthy(cluster.status, REPLICAS))
     try:
-        return await recovery.after(fault)
+        return (await recovery.after(fault)).seconds
     finally:
         await fault.heal()
         await wait_until_healthy(cluster.status, REPLICAS)
@@ -232,7 +247,7 @@ def _report(
     ledger: Ledger,
     proofs: list[Proof],
     evidence: HistoryResult,
-    load: LoadReport,
+    load: Result,
     kills: list[float],
     partition_s: float,
     handovers_s: list[float],
@@ -244,9 +259,9 @@ def _report(
     return DemoReport(
         verdict=all(proof.holds for proof in proofs),
         proofs=proofs,
-        operations_per_second=load.operations_per_second,
-        p50_ms=load.p50_ms,
-        p99_ms=load.p99_ms,
+        operations_per_second=round(load.value("operations_per_second")),
+        p50_ms=load.value("p50_ms"),
+        p99_ms=load.value("p99_ms"),
         failover_ms=milliseconds(kills),
         partition_ms=round(partition_s * 1e3, 1),
         handover_ms=milliseconds(handovers_s),
@@ -256,45 +271,10 @@ def _report(
         refused=refused,
         recorded=evidence.operations,
         history=evidence.history,
-        clients=load.clients,
+        clients=CLIENTS,
         connections=CLIENTS,
         replicas=REPLICAS,
         storage="disk",
         transport="tcp",
         elapsed_s=round(time.perf_counter() - began, 1),
     )
-
-
-def save_results(
-    records: ResultStore,
-    environment: Environment,
-    *,
-    load: ClosedLoopResult,
-    kills_s: Sequence[float],
-    partition_s: float,
-    around_a_kill: Measurement,
-    proofs: Sequence[Proof],
-) -> None:
-    """Write the results into an empty directory, as a suite with one round of each case."""
-    writes = closed_loop_case("write", clients=load.clients)
-    timeline = failover_case("kill", clients=load.clients, connections=1)
-    measured: tuple[tuple[PlannedCase, Measurement], ...] = (
-        (
-            with_duration(writes, load.seconds, WARM_UP_S),
-            measurement(load.latencies_s, operations_per_second=load.operations_per_second),
-        ),
-        (election_case("kill", trials=len(kills_s)), _wait_measurement(kills_s)),
-        (election_case("partition", trials=1), _wait_measurement([partition_s])),
-        (msgspec.structs.replace(timeline, before_s=OBSERVED_S, after_s=OBSERVED_S), around_a_kill),
-    )
-    plan = Plan(profile="demo", cases=tuple(planned for planned, _ in measured), rounds=1)
-    claims = tuple(CheckResult(proof.claim, proof.holds, proof.detail) for proof in proofs)
-    records.begin(msgspec.structs.replace(begin_suite(records, plan, environment), claims=claims))
-    save_round(records, measured)
-
-
-def _wait_measurement(seconds: Sequence[float]) -> Measurement:
-    waits_ms = 1e3 * np.array(seconds)
-    figures = {"p50_ms": float(np.median(waits_ms)), "max_ms": float(waits_ms.max())}
-    rounded = {name: round(value, 1) for name, value in figures.items()}
-    return Measurement(figures=rounded, samples=np.array(seconds))

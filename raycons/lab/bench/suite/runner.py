@@ -5,7 +5,7 @@ all of them. An interrupted run can be resumed, because the saved results show w
 case fails, its result holds the reason, this run skips its further rounds, and the next run tries
 it again. A case with an outcome, such as a protocol that never recovers, is complete.
 
-A single command keeps its results in memory instead, and ends at the first failure.
+A single command ends at the first failure instead, and usually keeps its results in memory.
 
 The measuring function is a parameter, so tests need no cluster.
 """
@@ -168,8 +168,13 @@ async def run_rounds(
     *,
     progress: Progress,
     now: Now = utc_now,
+    raises: bool = False,
 ) -> None:
-    """Run these rounds, and save each result at once. A directory must hold a started suite."""
+    """Run these rounds, and save each result at once. A directory must hold a started suite.
+
+    A round replaces the saved ones from its number on. With `raises`, the first failure ends the
+    run, and is not saved.
+    """
     suite = records.suite() if isinstance(records, ResultStore) else None
     started = datetime.datetime.fromisoformat(suite.started) if suite else now()
     failed: set[str] = set()
@@ -182,7 +187,7 @@ async def run_rounds(
         result = Result(
             case=planned.case,
             settings=planned.settings,
-            rounds=held.rounds,
+            rounds=held.rounds[:number],
             violation=held.violation,
         )
         at_s = (now() - started).total_seconds()
@@ -210,7 +215,7 @@ async def run_rounds(
                 operations=measured.operations,
             )
         except Exception as error:  # whatever it is, the other cases of a suite can be measured
-            if isinstance(records, MemoryStore):
+            if raises:
                 raise
             failed.add(name)
             absent = isinstance(error, NotMeasurable)
