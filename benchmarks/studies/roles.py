@@ -11,6 +11,7 @@ import json
 import sys
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 
 import uvloop
 
@@ -21,13 +22,12 @@ from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.harness.costs import costs_per_commit, read_usage
 from raycons.lab.bench.harness.workload import closed_loop
 from raycons.lab.bench.keys.loads import write_operation
+from raycons.lab.bench.runs import Figures, OneRound, run_cases
 
 CLIENTS = 64
 SECONDS = 1.5
 WARM_UP_S = 0.3
 VALUE_BYTES = 64
-
-Figures = dict[str, float]
 
 
 async def measure(handles: Sequence[AsyncCluster]) -> Figures:
@@ -47,18 +47,15 @@ async def main(acceptors: int = 3, rounds: int = 5) -> None:
         ),
         "two proxies": Shape(protocol="multipaxos", roles=Roles(acceptors=acceptors)),
     }
-    results: dict[str, list[Figures]] = {name: [] for name in shapes}
     async with AsyncExitStack() as stack:
-        turns = []
+        cases: dict[str, OneRound] = {}
         for name, shape in shapes.items():
             cluster = await stack.enter_async_context(throwaway_cluster(shape, supervised=False))
             handles = await stack.enter_async_context(open_connections(cluster, CLIENTS))
-            turns.append((name, handles))
-        for _ in range(rounds):
-            for name, handles in turns:
-                results[name].append(await measure(handles))
-            turns.reverse()
-    sys.stdout.write(f"{json.dumps(results)}\n")
+            cases[name] = partial(measure, handles)
+        results = await run_cases(cases, rounds, order="mirrored")
+    figures = {name: [each.figures for each in result.rounds] for name, result in results.items()}
+    sys.stdout.write(f"{json.dumps(figures)}\n")
 
 
 if __name__ == "__main__":

@@ -38,6 +38,7 @@ from raycons.lab.bench.harness.costs import costs_per_commit, read_usage
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.harness.workload import ClosedLoopResult, Operation, closed_loop
 from raycons.lab.bench.keys.loads import KEYS, WARM_UP_S, write_operation
+from raycons.lab.bench.runs import run_cases
 from raycons.lab.bench.suite.records import Spread, spread
 from raycons.lab.chaos.faults import wait_until_healthy
 from raycons.runtime.cluster.ray_connection.isolation import isolated
@@ -106,18 +107,13 @@ Measurement = Callable[[], Awaitable[Figures]]
 
 async def alternate(rounds: int, ours: Measurement, others: dict[str, Measurement]) -> list[Row]:
     """Run each measurement once per round, and reverse their order in every other round."""
-    order = [("", ours), *others.items()]
-    found: dict[str, list[Figures]] = defaultdict(list)
-    for _ in range(rounds):
-        for name, measure in order:
-            found[name].append(await measure())
-        order.reverse()
+    found = await run_cases({"": ours, **others}, rounds, order="mirrored")
     rows = []
-    for label in found[""][0]:
-        own = [figures[label] for figures in found[""]]
-        baselines = [name for name in others if label in found[name][0]]
+    for label in found[""].rounds[0].figures:
+        own = found[""].values(label)
+        baselines = [name for name in others if found[name].values(label)]
         for name in baselines:
-            theirs = [figures[label] for figures in found[name]]
+            theirs = found[name].values(label)
             ratios = [a / b for a, b in zip(own, theirs, strict=True) if b]
             ratio = spread(ratios) if ratios else None
             rows.append(Row(label, spread(own), name, spread(theirs), ratio))

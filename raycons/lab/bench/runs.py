@@ -12,7 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raycons.lab.bench.suite.plan import Plan, PlannedCase
+from raycons.lab.bench.suite.plan import Order, Plan, PlannedCase
 from raycons.lab.bench.suite.records import Case, MemoryStore, Result, ResultStore
 from raycons.lab.bench.suite.runner import Measure, Measurement, missing_rounds, run_rounds
 from raycons.runtime.cluster.status import ClusterStatus
@@ -32,8 +32,9 @@ async def run_cases(
     rounds: int,
     progress: Progress = no_progress,
     min_seconds: float = 0.0,
+    order: Order = "given",
 ) -> dict[str, Result]:
-    """Measure the cases in alternating rounds, each in the given order. Raises their errors.
+    """Measure the cases in alternating rounds. Raises their errors.
 
     More rounds follow until `min_seconds` have passed.
     """
@@ -43,7 +44,7 @@ async def run_cases(
 
     named = (Case(name=name, family="command", subject=name, parameters={}) for name in cases)
     planned = tuple(PlannedCase(case=case, most_rounds=sys.maxsize) for case in named)
-    plan = Plan(profile="command", cases=planned, rounds=rounds, is_shuffled=False)
+    plan = Plan(profile="command", cases=planned, rounds=rounds, order=order)
     results, total, deadline = MemoryStore(), rounds * len(cases), time.monotonic() + min_seconds
     while missing := missing_rounds(plan, results):
         await run_rounds(

@@ -1,11 +1,15 @@
 """The plan of a suite."""
 
 from collections.abc import Collection, Hashable, Iterable, Mapping
+from typing import Literal
 
 import msgspec
 
 from raycons.errors import RayconsError
 from raycons.lab.bench.suite.records import Case, Family, Violation
+
+# Of the cases in a round. "mirrored" reverses the given order in every other round.
+Order = Literal["shuffled", "given", "mirrored"]
 
 
 class NotMeasurable(RayconsError):
@@ -72,7 +76,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     hosts: int = 1  # how many to wait for
     max_nodes: int = 0  # the most that a case of a grid can use
     set_up_s: float = 0.0  # the approximate time to start all measured systems
-    is_shuffled: bool = True  # or else each round has the cases in their order
+    order: Order = "shuffled"
 
     @property
     def expected_s(self) -> float:

@@ -12,7 +12,7 @@ The measuring function is a parameter, so tests need no cluster.
 
 import datetime
 import random
-from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -145,9 +145,15 @@ def missing_rounds(plan: Plan, records: ResultStore | MemoryStore) -> list[tuple
     return [
         (number, planned)
         for number in range(plan.rounds)
-        for planned in (_shuffled(plan, number) if plan.is_shuffled else plan.cases)
+        for planned in _in_order(plan, number)
         if done[planned.case.name] <= number < plan.rounds_of(planned)
     ]
+
+
+def _in_order(plan: Plan, number: int) -> Sequence[PlannedCase]:
+    if plan.order == "shuffled":
+        return _shuffled(plan, number)
+    return plan.cases[::-1] if plan.order == "mirrored" and number % 2 else plan.cases
 
 
 def _shuffled(plan: Plan, number: int) -> list[PlannedCase]:
