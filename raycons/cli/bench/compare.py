@@ -11,7 +11,13 @@ import click
 from rich.console import RenderableType
 from rich.table import Table
 
-from raycons.cli.bench.options import BenchTarget, cluster_options, comma_separated, time_and_size
+from raycons.cli.bench.options import (
+    BenchTarget,
+    cluster_options,
+    comma_separated,
+    rounds_option,
+    time_and_size,
+)
 from raycons.cli.bench.running import run_benchmark, run_missing_rounds
 from raycons.cli.output import Format, emit, format_option
 from raycons.errors import BadArgument
@@ -49,7 +55,7 @@ if TYPE_CHECKING:
     "--processes. watch and page need --peers etcd: watch changes a key with 1,000 watches on 10 "
     "connections, and page reads 50,000 keys in pages of 500.",
 )
-@click.option("--rounds", type=click.IntRange(min=1), default=7, show_default=True)
+@rounds_option(7)
 @click.option(
     "--out",
     type=click.Path(path_type=Path),

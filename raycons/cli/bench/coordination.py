@@ -4,7 +4,7 @@ from typing import Any
 
 import click
 
-from raycons.cli.bench.options import clients_option, cluster_options, time_and_size
+from raycons.cli.bench.options import clients_option, cluster_options, rounds_option, time_and_size
 from raycons.cli.bench.running import run_benchmark
 from raycons.cli.output import format_option
 from raycons.lab.bench.options import PROCESSES
@@ -13,7 +13,7 @@ from raycons.lab.bench.options import PROCESSES
 @click.command()
 @click.option("--clients", type=click.IntRange(min=1), default=1, show_default=True)
 @time_and_size
-@click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
+@rounds_option(5)
 @click.option(
     "--kills",
     type=click.IntRange(min=0),
@@ -38,7 +38,7 @@ def lock(**options: Any) -> None:
 @click.command()
 @click.option("--watchers", type=click.IntRange(min=1), default=1000, show_default=True)
 @click.option("--processes", type=click.IntRange(min=1), default=10, show_default=True)
-@click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
+@rounds_option(5)
 @click.option(
     "--changes",
     type=click.IntRange(min=1),
@@ -68,7 +68,7 @@ def watch(**options: Any) -> None:
 )
 @clients_option
 @time_and_size
-@click.option("--rounds", type=click.IntRange(min=1), default=3, show_default=True)
+@rounds_option(3)
 @cluster_options
 @format_option
 def crowd(kind: Any, processes: int | None, **options: Any) -> None:
@@ -94,7 +94,7 @@ def crowd(kind: Any, processes: int | None, **options: Any) -> None:
 @click.option(
     "--seconds", type=click.IntRange(min=1), default=5, show_default=True, help="Seconds per round."
 )
-@click.option("--rounds", type=click.IntRange(min=1), default=3, show_default=True)
+@rounds_option(3)
 @cluster_options
 @format_option
 def limiter(**options: Any) -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from rich.console import RenderableType
 from rich.table import Table
 
-from raycons.cli.bench.options import BenchTarget, cluster_options
+from raycons.cli.bench.options import BenchTarget, cluster_options, out_option
 from raycons.cli.bench.running import on_cluster, progress
 from raycons.cli.output import Format, emit, fields, format_option
 from raycons.cli.tools.isolation import has_chosen_ray
@@ -109,12 +109,7 @@ def _check_between_hosts(fault: str, timeout_ms: int | None, place: BenchTarget)
     help="Crashes per series. The 150-150 series uses a tenth as many, because its votes keep "
     "splitting.",
 )
-@click.option(
-    "--out",
-    type=click.Path(file_okay=False),
-    metavar="DIR",
-    help="Save results and samples in this directory, as a suite does.",
-)
+@out_option("Save results and samples in this directory, as a suite does.")
 @format_option
 def elections(trials: int, out: str | None, form: Format) -> None:
     """Simulate elections and compare them with figure 16 of the Raft paper.

@@ -60,17 +60,27 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return _cluster_options(with_place)
 
 
+def seconds_option(default: float, help: str) -> Callable[[Any], Any]:
+    """The option --seconds."""
+    positive = click.FloatRange(min=0, min_open=True)
+    return click.option("--seconds", type=positive, default=default, show_default=True, help=help)
+
+
+def rounds_option(default: int) -> Callable[[Any], Any]:
+    """The option --rounds."""
+    return click.option("--rounds", type=click.IntRange(min=1), default=default, show_default=True)
+
+
+def out_option(help: str) -> Callable[[Any], Any]:
+    """The option --out, for the directory of a suite."""
+    return click.option("--out", type=click.Path(file_okay=False), metavar="DIR", help=help)
+
+
 clients_option = click.option(
     "--clients", type=click.IntRange(min=1), default=64, show_default=True
 )
 time_and_size = _options(
-    click.option(
-        "--seconds",
-        type=click.FloatRange(min=0, min_open=True),
-        default=5.0,
-        show_default=True,
-        help="The duration of the measurement, after a warm-up.",
-    ),
+    seconds_option(5.0, "The duration of the measurement, after a warm-up."),
     click.option("--value-bytes", type=click.IntRange(min=0), default=64, show_default=True),
 )
 load_options = _options(clients_option, time_and_size)

@@ -9,7 +9,7 @@ import click
 from msgspec.structs import replace
 from rich.table import Table
 
-from raycons.cli.bench.options import BenchTarget, cluster_options
+from raycons.cli.bench.options import BenchTarget, cluster_options, out_option, seconds_option
 from raycons.cli.bench.running import on_cluster
 from raycons.cli.output import Format, emit, format_option, note
 
@@ -20,13 +20,7 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.option(
-    "--seconds",
-    type=click.FloatRange(min=0, min_open=True),
-    default=4.0,
-    show_default=True,
-    help="The duration of the partition.",
-)
+@seconds_option(4.0, "The duration of the partition.")
 @click.option(
     "--rate",
     type=click.FloatRange(min=0, min_open=True),
@@ -42,12 +36,7 @@ if TYPE_CHECKING:
     help="The maximum age for bounded-staleness reads, in seconds.",
 )
 @click.option("--keep-leader", is_flag=True, help="Isolate a follower instead of the leader.")
-@click.option(
-    "--out",
-    type=click.Path(file_okay=False),
-    metavar="DIR",
-    help="Save all requests in this directory, for `raycons report DIR`.",
-)
+@out_option("Save all requests in this directory, for `raycons report DIR`.")
 @cluster_options
 @format_option
 def cap(

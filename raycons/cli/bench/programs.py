@@ -9,7 +9,7 @@ import click
 import msgspec
 from rich.table import Table
 
-from raycons.cli.bench.options import BenchTarget, cluster_options
+from raycons.cli.bench.options import BenchTarget, cluster_options, rounds_option
 from raycons.cli.bench.running import progress, rows_table, run_benchmark
 from raycons.cli.output import Format, emit, format_option, text
 from raycons.cli.tools.isolation import has_chosen_ray
@@ -50,7 +50,7 @@ CASES = (
     is_flag=True,
     help="Add Ray Data with its default Parquet reader to --job files.",
 )
-@click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
+@rounds_option(5)
 @cluster_options
 @format_option
 def parallel_map(
@@ -187,7 +187,7 @@ def _files_table(title: str, found: object) -> Table:
 
 @click.command()
 @click.option("--calls", type=click.IntRange(min=1), default=1000, show_default=True)
-@click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
+@rounds_option(5)
 @cluster_options
 @format_option
 def actor(**options: Any) -> None:
@@ -212,7 +212,7 @@ def actor(**options: Any) -> None:
 )
 @click.option("--items", type=click.IntRange(min=1), default=20_000, show_default=True)
 @click.option("--value-bytes", type=click.IntRange(min=0), default=64, show_default=True)
-@click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
+@rounds_option(5)
 @cluster_options
 @format_option
 def queue(**options: Any) -> None:
@@ -223,7 +223,7 @@ def queue(**options: Any) -> None:
 
 
 @click.command()
-@click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
+@rounds_option(5)
 @format_option
 def start(**options: Any) -> None:
     """Time new programs and tasks from their first import to their first result."""

@@ -5,7 +5,13 @@ from typing import Any
 import click
 from rich.table import Table
 
-from raycons.cli.bench.options import BenchTarget, cluster_options, comma_separated
+from raycons.cli.bench.options import (
+    BenchTarget,
+    cluster_options,
+    comma_separated,
+    rounds_option,
+    seconds_option,
+)
 from raycons.cli.bench.running import rows_table, run_benchmark
 from raycons.cli.dashboard import check_extra
 from raycons.cli.output import Format, emit, fields, format_option, note
@@ -21,14 +27,8 @@ PARTS = ("cost", "lag", "continuing", "repeated")  # of `archive`
     show_default=True,
     help="One or more numbers, separated by commas.",
 )
-@click.option(
-    "--seconds",
-    type=click.FloatRange(min=0, min_open=True),
-    default=0.25,
-    show_default=True,
-    help="The duration of each measurement.",
-)
-@click.option("--rounds", type=click.IntRange(min=1), default=40, show_default=True)
+@seconds_option(0.25, "The duration of each measurement.")
+@rounds_option(40)
 @cluster_options
 @format_option
 def transactions(**options: Any) -> None:
@@ -70,7 +70,7 @@ def transactions(**options: Any) -> None:
     show_default=True,
     help="Seconds per load.",
 )
-@click.option("--rounds", type=click.IntRange(min=1), default=60, show_default=True)
+@rounds_option(60)
 @cluster_options
 @format_option
 def dashboard(place: BenchTarget, **options: Any) -> None:
@@ -95,14 +95,8 @@ def dashboard(place: BenchTarget, **options: Any) -> None:
     multiple=True,
     help="Measure this part; may be repeated.  [default: all]",
 )
-@click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
-@click.option(
-    "--seconds",
-    type=click.FloatRange(min=0, min_open=True),
-    default=3.0,
-    show_default=True,
-    help="How long to write in each round.",
-)
+@rounds_option(5)
+@seconds_option(3.0, "How long to write in each round.")
 @click.option(
     "--units",
     type=click.IntRange(min=1),

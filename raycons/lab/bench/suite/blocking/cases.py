@@ -8,7 +8,7 @@ from raycons.errors import BadArgument
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.blocking.callers import PEER_CALLERS
 from raycons.lab.bench.suite.loads.cases import DEFAULT_VALUE_BYTES, closed_loop_case
-from raycons.lab.bench.suite.peers.cases import ROUND_OVERHEAD_S, peer_case
+from raycons.lab.bench.suite.peers.cases import ComparedCase, peer_case
 from raycons.lab.bench.suite.peers.catalogue import select_peers
 from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.bench.suite.records import Case
@@ -17,26 +17,11 @@ OPERATIONS = ("write", "read", "lock", "queue")
 CONNECT_S = 0.3  # of a process, for all systems
 
 
-class BlockingCase(PlannedCase, frozen=True, kw_only=True):
+class BlockingCase(ComparedCase, frozen=True, kw_only=True):
     """A closed loop in each of some processes."""
 
-    peer: str  # "": raycons
     shape: Shape
-    operation: str
-    value_bytes: int
     processes: int
-    seconds: float
-    warm_up_s: float
-
-    @property
-    def settings(self) -> dict[str, int | float]:
-        """The duration of a round, as a setting."""
-        return {"seconds": self.seconds, "warm_up_s": self.warm_up_s}
-
-    @property
-    def round_s(self) -> float:
-        """The approximate duration of a round."""
-        return self.warm_up_s + self.seconds + ROUND_OVERHEAD_S
 
 
 def quick() -> Iterator[PlannedCase]:

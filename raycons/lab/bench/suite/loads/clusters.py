@@ -7,7 +7,6 @@ only for its cases of one round, so a large grid needs no more memory than its l
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
-from types import TracebackType
 from typing import Self
 
 from msgspec.structs import replace
@@ -49,30 +48,22 @@ class _Target:
         return self._tables[value_bytes]
 
 
-class LoadRunner:
+class LoadRunner(contextlib.AsyncExitStack):
     """The clusters of a suite, in the Ray that this process joins; they end with the context."""
 
     def __init__(self) -> None:
+        super().__init__()
         self.survey = NodeSurvey()
-        self._running = contextlib.AsyncExitStack()
         self._shared: dict[Shape, _Target] = {}
         self._dedicated: dict[Setup, _Target] = {}
         self._until_release = contextlib.AsyncExitStack()
-        self._running.push_async_exit(self._until_release)
+        self.push_async_exit(self._until_release)
         self._failures: dict[Setup, str] = {}
 
     async def __aenter__(self) -> Self:
         """Join Ray. Raises ClusterError if Ray does not answer or refuses this process."""
         await asyncio.get_running_loop().run_in_executor(None, join_or_start_ray)
         return self
-
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        await self._running.__aexit__(kind, error, traceback)
 
     async def measure(self, planned: LoadCase, number: int) -> Measurement:
         """Measure round `number` of a case.
@@ -163,7 +154,7 @@ class LoadRunner:
 
     async def _shared_target(self, shape: Shape) -> _Target:
         if shape not in self._shared:
-            self._shared[shape] = await self._start(Setup(shape), self._running)
+            self._shared[shape] = await self._start(Setup(shape), self)
         return self._shared[shape]
 
     async def _start(

@@ -19,13 +19,12 @@ ROUND_OVERHEAD_S = 0.2
 PEER_START_S = 2.0  # on two cores: none for an actor, five for Java
 
 
-class PeerCase(PlannedCase, frozen=True, kw_only=True):
-    """A closed loop of clients on a peer."""
+class ComparedCase(PlannedCase, frozen=True, kw_only=True):
+    """A closed loop on one of the compared systems."""
 
-    peer: str
-    operation: str  # "write", "read", "lock", "watch" or "page"
+    peer: str  # "": raycons
+    operation: str  # "write", "read", "lock", "queue", "watch" or "page"
     value_bytes: int
-    clients: int
     seconds: float
     warm_up_s: float
 
@@ -38,6 +37,12 @@ class PeerCase(PlannedCase, frozen=True, kw_only=True):
     def round_s(self) -> float:
         """The approximate duration of a round."""
         return self.warm_up_s + self.seconds + ROUND_OVERHEAD_S
+
+
+class PeerCase(ComparedCase, frozen=True, kw_only=True):
+    """A closed loop of clients on a peer."""
+
+    clients: int
 
 
 def quick() -> Iterator[PlannedCase]:

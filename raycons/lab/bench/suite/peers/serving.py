@@ -7,8 +7,7 @@ import asyncio
 import contextlib
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
-from types import TracebackType
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple
 
 import numpy as np
 import ray
@@ -43,24 +42,13 @@ class RunningPeer(NamedTuple):
     filled: set[int]  # the sizes of values for which the records exist
 
 
-class PeerRunner:
+class PeerRunner(contextlib.AsyncExitStack):
     """The peers of a suite, which end with the context."""
 
     def __init__(self) -> None:
-        self._running = contextlib.AsyncExitStack()
+        super().__init__()
         self._served: dict[str, RunningPeer] = {}
         self._failures: dict[str, Exception] = {}
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        await self._running.__aexit__(kind, error, traceback)
 
     async def measure(self, planned: PeerCase, number: int) -> Measurement:
         """Measure round `number` of a case.
@@ -71,7 +59,7 @@ class PeerRunner:
         """
         peer = CATALOGUE[planned.peer]
         async with contextlib.AsyncExitStack() as this_round:
-            until = this_round if peer.restless else self._running
+            until = this_round if peer.restless else self
             served = await self._serve(peer, planned.clients, until)
             load = await _load(served, planned, seed=number)
         each = WATCHES if planned.operation == "watch" else 1  # a change counts for every watch
@@ -80,7 +68,7 @@ class PeerRunner:
 
     async def port(self, name: str) -> int:
         """The port of a peer that has one, for clients in other processes; raises as `measure`."""
-        served = await self._serve(CATALOGUE[name], 1, self._running)
+        served = await self._serve(CATALOGUE[name], 1, self)
         served.processes.check()
         return served.client.port
 
