@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 from msgspec.structs import replace
@@ -56,7 +56,7 @@ def cap(
     """
     from raycons.lab.bench.availability.partition_report import begin_records, cap_report
 
-    load = {"seconds": seconds, "rate": rate, "max_lag_s": max_lag}
+    load: dict[str, Any] = {"seconds": seconds, "rate": rate, "max_lag_s": max_lag}
     records = None if out is None else begin_records(out, **load)
     measure = partial(cap_report, leader=not keep_leader, records=records, **load)
     report = on_cluster(place._replace(shape=replace(place.shape, fault_injection=True)), measure)
