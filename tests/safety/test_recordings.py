@@ -198,7 +198,6 @@ UNRECORDED = {
     "features/api/test_passing.py": "its handles are passed on, to processes without a recorder",
     "runtime/cluster/test_registers.py::"
     "test_what_registers_cannot_do_is_refused_and_members_come_and_go": "all it asks is refused",
-    "features/state_machine/test_on_ray.py::OLD_CLIENT": "a program of the last release",
     "features/state_machine/test_determinism_on_ray.py": "calls of a class, and a single write",
     "features/state_machine/test_upgrades_on_ray.py": "programs of a user's own",
     "features/state_machine/stress": "it has its own oracle, and writes a key only to probe a disk",

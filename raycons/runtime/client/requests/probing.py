@@ -129,7 +129,10 @@ class Prober:
         """`member` replied to a probe."""
         if message.request != self._request:
             return
-        reply = _decode_reply(message.status)
+        try:
+            reply = _decode_reply(message.status)
+        except msgspec.DecodeError:
+            return  # a group with a leader has no probes, but a client may not know of it yet
         self._replies[member] = now - self._sent_at, reply
         if self._routing.has_log:
             return
