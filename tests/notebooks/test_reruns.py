@@ -45,8 +45,8 @@ def run(runs: list[list[str]], home: Path, *, restarts: bool) -> None:
     ("name", "last", "restarts"),
     [
         ("04-cap", "isolate=True", False),
-        ("11-your-own-class", "version=1", True),
-        ("12-two-databases", "def kill_in_the_middle", False),
+        pytest.param("11-your-own-class", "version=1", True, marks=pytest.mark.long),
+        pytest.param("12-two-databases", "def kill_in_the_middle", False, marks=pytest.mark.long),
     ],
 )
 def test_it_runs_after_the_prefix_that_leaves_the_most_behind(

@@ -131,6 +131,7 @@ raycons.stop(name)
 """
 
 
+@pytest.mark.long  # `tests/compatibility/test_objects.py` replays such journals without Ray
 @pytest.mark.timeout(600)
 def test_a_cluster_of_0_9_with_a_journal_is_upgraded_by_name(
     sandbox: Sandbox, tmp_path: Path

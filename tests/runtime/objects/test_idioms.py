@@ -48,7 +48,10 @@ def run(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("form", programs.FORMS)
+@pytest.mark.parametrize(
+    "form",  # the next test has all forms
+    [pytest.param(it, marks=() if it == "script" else pytest.mark.long) for it in programs.FORMS],
+)
 @pytest.mark.parametrize("title", IDIOMS)
 def test_an_idiom_behaves_like_a_plain_object(title: str, form: str, tmp_path: Path) -> None:
     run([title], form, tmp_path)

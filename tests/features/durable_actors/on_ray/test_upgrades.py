@@ -255,7 +255,8 @@ def test_a_handle_that_the_first_version_stored_opens(cluster: Cluster) -> None:
             return DurableActor, (till._host, till._label, ("look",))
 
     till = raycons.durable(Till).options(name="a/b", cluster=cluster.name, num_cpus=0).remote()
-    opened = loads(pickle.dumps(Stored()))
+    stored = pickle.dumps(Stored(), 2)
+    opened = loads(stored.replace(b"features.durable_actors.handles", b"programs.actors"))
     assert ray.get(opened.look.remote()) == "look"
     # Since then, handles in fields have only names, which also open in another Ray.
     assert b"ActorHandle" not in dumps(opened)
