@@ -98,12 +98,12 @@ def cluster(request: pytest.FixtureRequest, runner: asyncio.Runner) -> Iterator[
 @pytest.fixture
 def min_rounds(pytestconfig: pytest.Config) -> int:
     """The value of --benchmark-min-rounds if the user has passed it, or else `MIN_ROUNDS`."""
-    config, option = pytestconfig, "--benchmark-min-rounds"
-    added = *config.getini("addopts"), *os.environ.get("PYTEST_ADDOPTS", "").split()
+    option = "--benchmark-min-rounds"
+    added = *pytestconfig.getini("addopts"), *os.environ.get("PYTEST_ADDOPTS", "").split()
     is_passed = any(
-        str(word).startswith(option) for word in (*config.invocation_params.args, *added)
+        str(word).startswith(option) for word in (*pytestconfig.invocation_params.args, *added)
     )
-    return int(config.getoption(option)) if is_passed else MIN_ROUNDS
+    return int(pytestconfig.getoption(option)) if is_passed else MIN_ROUNDS
 
 
 @pytest.fixture

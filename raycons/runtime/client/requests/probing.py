@@ -132,7 +132,7 @@ class Prober:
         try:
             reply = _decode_reply(message.status)
         except msgspec.DecodeError:
-            return  # a group with a leader has no probes, but a client may not know of it yet
+            return  # a Raft member, probed before it had a term, replies with its status
         self._replies[member] = now - self._sent_at, reply
         if self._routing.has_log:
             return
