@@ -31,6 +31,7 @@ import numpy as np
 import numpy.typing as npt
 
 from raycons.errors import BadArgument
+from raycons.lab.variants.places import take_turns
 
 FORMAT = 2
 # Increases when the same system would get other figures. Method 1, until 0.6.0, did not confirm a
@@ -60,11 +61,15 @@ OMITTED_DEFAULTS: Mapping[str, str | float] = {
     "jitter_ms": 0.0,
     "sync_ms": "default",
     "conflicts": "off",
+    "members": "all",
+    "down": "none",
+    "read_level": "linearizable",
 }
 # What a protocol can show instead of numbers; see `Result.outcome`.
 NEVER_RECOVERED = "never recovered"
 NO_LEADER = "no leader"
 NO_PROGRESS = "no progress"
+NO_QUORUM = "no quorum"  # after the loss of a place
 NO_SUCH_OPERATION = "no such operation"
 CONFIRMATION_FACTOR = 5  # the run that confirms such a rate takes this many times `seconds`
 NAME = re.compile(r"[a-z0-9][a-z0-9.-]*")  # of a case and its files
@@ -161,12 +166,23 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
     subject: str  # the measured system, as a report names it: "raycons, Raft", "etcd", ...
     parameters: Mapping[str, str | int | float | bool]  # clients=64, replicas=3, ...
     durable: str = ""  # what is on which disks when a client has its answer
-    labels: tuple[str, ...] = ()  # of the rows of `rtt_ms`, such as regions; `leader` counts from 1
+    labels: tuple[str, ...] = ()  # of each member, such as its region; `leader` counts from 1
     is_node: bool = False  # whether the protocol is a user's `Node`
     # The axes of a grid that the protocol does not have. The case stands for all their values.
     inapplicable: tuple[str, ...] = ()
     locations: tuple[str, ...] = ()  # of the clients, by label; empty: they have no added delay
     setting_names: tuple[str, ...] = ()  # the parameters that are attributes of a user's class
+    places: tuple[str, ...] = ()  # the rows of `rtt_ms` if `members` chose some; otherwise `labels`
+    weights: tuple[float, ...] = ()  # of `locations`; empty: they are equal
+    # The budget of a ranking. It affects no measurement, unlike the parameter of a rate search.
+    max_p99_ms: float | None = None
+
+    @property
+    def clients_by_location(self) -> dict[str, int]:
+        """The number of clients in each of `locations`."""
+        weights = self.weights or [1.0] * len(self.locations)
+        turns = take_turns(weights, int(self.parameters["clients"])) if weights else []
+        return {name: turns.count(number) for number, name in enumerate(self.locations)}
 
     @property
     def identity(self) -> Hashable:
@@ -239,6 +255,9 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
     client_member: int | None = None
     method: int = 0  # `EXPERIMENT_METHOD`, if it ran as an experiment after 0.9.0
     corrected: tuple[str, ...] = ()  # the figures for which 0.9.0 would have given another value
+    # With `down`, the member that led after the loss. `leader` is then the one before it.
+    new_leader: int | None = None
+    seconds: float | None = None  # if it ran longer than planned, to get enough samples
 
 
 class Spread(msgspec.Struct, frozen=True):
@@ -269,7 +288,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     settings: Mapping[str, int | float] = {}  # of every round: seconds, warm_up_s, trials, ...
     rounds: tuple[Round, ...] = ()
     problem: str = ""  # why there are no more rounds, and what to do about it
-    absent: bool = False  # the measured system is not on this host, which is no failure
+    absent: bool = False  # no failure: the measured system is not on this host, or see `outcome`
     pooled: Mapping[str, float] = {}  # figures over all rounds, such as those of `with_statistics`
     # Such as `NEVER_RECOVERED`. One such round completes the case: the result then has no rounds,
     # whose median would hide it, and that of a `Node` is `absent`. `problem` has the details.
