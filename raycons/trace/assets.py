@@ -25,4 +25,6 @@ _SCOPED = "".join(f".raycons-timeline {rule}\n" for rule in _RULES)
 _LIGHT = dict(re.findall(r"(--[\w-]+): light-dark\((#\w+)", _PAGE))
 
 STYLE = _PAGE + _SCOPED  # for browsers
+COLOR_SCHEMES = _read("player.css")
+THEMED_STYLE = COLOR_SCHEMES + _SCOPED  # for browsers, in a picture of a fixed width
 PLAIN_STYLE = re.sub(r"var\((.*?)\)", lambda name: _LIGHT[name[1]], _SCOPED)  # for any SVG reader

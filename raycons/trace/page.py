@@ -15,11 +15,13 @@ import msgspec
 from raycons.charts.events import Kind
 from raycons.trace import timeline
 from raycons.trace.animation import animation_data
-from raycons.trace.assets import SCRIPT, STYLE
+from raycons.trace.assets import COLOR_SCHEMES, SCRIPT, STYLE
 from raycons.trace.text import chart_alt_text, summary
 
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace
+
+PHONE_WIDTH = 640  # pixels, at most
 
 
 def html(trace: Trace) -> str:
@@ -41,12 +43,27 @@ def html(trace: Trace) -> str:
     )
 
 
+def responsive_image(narrow: str, wide: str, description: str) -> str:
+    """A picture as a part of a page, with one SVG for phones and one for other screens."""
+    return (
+        f'<div class="raycons-picture"><style>{COLOR_SCHEMES}</style><picture>'
+        f'<source media="(max-width: {PHONE_WIDTH}px)" srcset="{data_uri(narrow)}">'
+        f'<img style="max-width: 100%" src="{data_uri(wide)}" alt="{escape(description)}">'
+        "</picture></div>"
+    )
+
+
 def player_attributes(scene: object) -> str:
     """The attributes of a player's root element, which pass the scene to its script."""
-    text = msgspec.json.encode(scene, enc_hook=str).decode()  # a name may be NumPy's string
+    text = msgspec.json.encode(scene, enc_hook=_plain).decode()
     data = escape(text, quote=False).replace("'", "&#39;")
     # The first one prevents JupyterLab from handling the arrow keys.
     return f"data-lm-suppress-shortcuts='true' data-scene='{data}'"
+
+
+def _plain(value: object) -> object:
+    """NumPy's numbers and strings as those of Python."""
+    return value.item() if hasattr(value, "item") else str(value)
 
 
 def document(trace: Trace) -> str:

@@ -33,12 +33,14 @@ class Player {
     back.onclick = () => this.step(-1);
     next.onclick = () => this.step(1);
     this.scrub.oninput = () => this.jump(this.scrub.value / this.scrub.max);
-    this.element.onkeydown = (event) => {
+    // On a page of its own, the keys work at once. In a notebook, they do after a click on the player.
+    root.tabIndex = -1;
+    (root.matches("body > :only-child") ? document : root).onkeydown = (event) => {
       const vertical = event.target === this.scrub ? { ArrowDown: -1, ArrowUp: 1 } : {};
       const direction = { ArrowLeft: -1, ArrowRight: 1, ...vertical }[event.key];
-      if (!direction || event.altKey || event.target === this.speed) return;
+      if (!direction || event.altKey || event.metaKey || event.target === this.speed) return;
       event.preventDefault();
-      this.step(direction); // from event to event, not by pixels
+      this.step(direction, event.shiftKey); // from event to event, not by pixels
     };
   }
 
@@ -64,8 +66,8 @@ class Player {
     this.pause();
   }
 
-  step(direction) {
-    const beyond = this.stops().filter((at) => direction * (at - this.place) > 1e-6);
+  step(direction, isLarge = false) {
+    const beyond = this.stops(isLarge).filter((at) => direction * (at - this.place) > 1e-10);
     if (beyond.length) this.jump(direction > 0 ? Math.min(...beyond) : Math.max(...beyond));
   }
 
