@@ -29,6 +29,15 @@ class Kind(enum.StrEnum):
     NOTE = "note"
     LINK = "link"  # the text is the new fault of the link to the peer; "": none
     LOG = "log"  # the actor's log has changed; see `raycons.trace.logs`
+    REQUEST = "request"  # the actor has received a request from the peer, which is a client
+    REPLY = "reply"  # the actor has answered or refused that request
+    SYNC = "sync"  # the actor's disk has begun a sync
+    SYNCED = "synced"
+    DISK = "disk"  # the text is the new fault of the actor's disk; "": none
+
+
+# These are as frequent as messages, but involve no other member.
+LOCAL_IO = frozenset((Kind.REQUEST, Kind.REPLY, Kind.SYNC, Kind.SYNCED))
 
 
 def term_noun(*terms: str) -> str:
@@ -56,7 +65,9 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
     peer: str = ""  # the receiver for SENT, the sender for RECEIVED, the subject of a NOTE
     term: str = ""  # for ROLE: the term, or in Paxos the ballot
     reason: str = ""  # for ROLE and CHOSEN
-    index: int = 0  # for COMMITTED: the last committed entry; for LOG: the last entry
+    # For COMMITTED: the last committed entry; for LOG: the last entry; for REQUEST and REPLY: the
+    # client's number for the request.
+    index: int = 0
 
     @property
     def role(self) -> str:
@@ -79,6 +90,11 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
             return f"log ends at {self.index}"
         if self.kind is Kind.LINK:
             return f"link to {self.peer}: {self.text or 'healed'}"
+        if self.kind is Kind.DISK:
+            return f"disk: {self.text or 'healed'}"
+        if self.kind in (Kind.REQUEST, Kind.REPLY):
+            way = "from" if self.kind is Kind.REQUEST else "to"
+            return f"{self.text} {self.index} {way} {self.peer}"
         return self.text or self.kind.value
 
 

@@ -41,8 +41,8 @@ def record(cluster: Cluster | AsyncCluster, *, messages: int = 20_000) -> Record
 
     Args:
         cluster: a handle, from `raycons.start` or `raycons.connect`.
-        messages: the maximum number of messages. Roles, terms, faults and commits are always
-            recorded. Busy members only report some of their messages.
+        messages: the maximum number of messages. Requests and syncs are recorded until it is
+            reached, and roles, faults and commits always. Busy members only report a sample.
 
     >>> with record(cluster) as trace:        # doctest: +SKIP
     ...     cluster.transfer_leader()

@@ -102,7 +102,7 @@ def state_at(events: Sequence[Event], at_s: float) -> list[Event]:
             roles[event.actor] = event
         elif event.kind is Kind.RESTARTED:
             roles.pop(event.actor, None)
-        elif event.kind in (Kind.LINK, Kind.LOG, Kind.COMMITTED):
+        elif event.kind in (Kind.LINK, Kind.DISK, Kind.LOG, Kind.COMMITTED):
             others[event.kind, event.actor, event.peer] = event
         if event.kind is Kind.CUT:
             cuts[event.actor] = event

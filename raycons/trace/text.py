@@ -10,7 +10,9 @@ from raycons.charts.events import Event, Kind, describe_term
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace
 
-DESCRIBED_KINDS = frozenset((Kind.CRASHED, Kind.RESTARTED, Kind.CUT, Kind.HEALED, Kind.CHOSEN))
+DESCRIBED_KINDS = frozenset(
+    (Kind.CRASHED, Kind.RESTARTED, Kind.CUT, Kind.HEALED, Kind.CHOSEN, Kind.DISK)
+)
 
 
 def describe_member(name: str, roles: Mapping[str, str]) -> str:
@@ -42,6 +44,7 @@ def event_log(trace: Trace) -> list[str]:
         f"{event.at_s:.3f} s  {describe_event(event, trace.roles)}"
         for event in trace.events
         if event.kind in DESCRIBED_KINDS
+        or event.kind is Kind.LINK
         or (event.kind is Kind.ROLE and event.role in ("candidate", "leader"))
     ]
 

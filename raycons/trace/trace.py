@@ -7,7 +7,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from raycons.charts.chart import Chart
-from raycons.charts.events import Event, Kind
+from raycons.charts.events import LOCAL_IO, Event, Kind
 from raycons.charts.saving import check_file_name, save_picture
 from raycons.errors import BadArgument
 from raycons.runtime.member.monitoring.message_text import HEARTBEAT
@@ -71,7 +71,8 @@ class Trace:
     @property
     def members(self) -> list[str]:
         """The names of the members, in order."""
-        names = {event.actor for event in self.events} | {e.peer for e in self.events if e.peer}
+        names = {event.actor for event in self.events}
+        names |= {event.peer for event in self.events if event.peer and event.kind not in LOCAL_IO}
         return sorted(names, key=lambda name: (len(name), name))
 
     @property
@@ -107,9 +108,9 @@ class Trace:
         return Chart(events, self.members, title, since_s=0.0, roles=self.roles)
 
     def _belongs_in_chart(self, event: Event) -> bool:
-        """Whether it is neither an initial role, nor a change of a log or a link."""
+        """Whether it is neither an initial role, local I/O, nor a change of a log or a link."""
         was_before = event.kind is Kind.ROLE and event.at_s <= self.begin_s
-        return event.kind not in (Kind.COMMITTED, Kind.LOG, Kind.LINK) and not was_before
+        return event.kind not in {Kind.COMMITTED, Kind.LOG, Kind.LINK, *LOCAL_IO} and not was_before
 
     def timeline(self) -> str:
         """Return a picture of roles, terms and faults over time, as SVG."""

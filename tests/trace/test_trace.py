@@ -291,6 +291,7 @@ def test_chrome_can_read_it(failover: Trace, tmp_path: Path) -> None:
     needed = {
         "M": {"args"}, "X": {"ts", "dur", "tid"}, "C": {"ts", "args"}, "i": {"ts", "s", "tid"},
         "s": {"ts", "id", "cat", "tid"}, "f": {"ts", "id", "cat", "tid", "bp"},
+        "b": {"ts", "id", "cat"}, "e": {"ts", "id", "cat"},
     }  # fmt: skip
     for event in events:
         assert {"ph", "name", "pid"} | needed[event["ph"]] <= event.keys()

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from raycons.charts.events import Event, Kind
+from raycons.charts.events import LOCAL_IO, Event, Kind
 from raycons.config import MIB
 from raycons.consensus.contract import Replica, Term
 from raycons.consensus.quorum import Index, ReplicaId
@@ -83,7 +83,7 @@ def failed_assertion(at_s: float, member: str, reason: str) -> SafetyViolation:
 
 def without_messages(histories: list[list[Event]]) -> list[list[Event]]:
     """The other events, which are few."""
-    messages = (Kind.SENT, Kind.RECEIVED, Kind.LOG)
+    messages = {Kind.SENT, Kind.RECEIVED, Kind.LOG, *LOCAL_IO}
     return [[event for event in history if event.kind not in messages] for history in histories]
 
 

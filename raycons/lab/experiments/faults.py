@@ -35,7 +35,7 @@ class ScriptedCluster:
         self._has_leader = spec.has_leader
         self._next_id = len(self._ids) + 1
         self._faults: list[InjectedFault] = []
-        self._link_events: list[Event] = []  # and removals, which back ends see as kills
+        self._link_events: list[Event] = []  # and slow disks and removals
         self._distances_s = dict(spec.delays_s)
         # The loss of each link, by those of its ends that the step named: steps can overlap.
         self._cuts: dict[tuple[Link, frozenset[ReplicaId]], float] = {}
@@ -168,6 +168,11 @@ class ScriptedCluster:
         self._apply(
             "slow disk", ids, lambda id: self._backend.slow_disk(id, ms / 1e3), note, ms / 1e3
         )
+        self._note_disks(ids, f"{ms:g} ms slower" if ms else "")
+
+    def _note_disks(self, ids: Iterable[ReplicaId], fault: str) -> None:
+        at_s = self._faults[-1].start_s
+        self._link_events += [Event(at_s, name, Kind.DISK, fault) for name in _member_names(ids)]
 
     def _apply(
         self,
@@ -249,6 +254,7 @@ class ScriptedCluster:
             self._slow_disks -= disks
             self._cuts, self._delays_s = cuts, delays_s
             self._update_links(Change("heal", _member_names(ids) if members else ()))
+            self._note_disks(sorted(disks), "")
         elif members:
             raise ImpossibleStep(
                 f"cannot heal {_names(ids)}: not named in a cut, partition, delay or slow disk"
@@ -277,9 +283,12 @@ class ScriptedCluster:
         cut = frozenset(link for link, loss in losses.items() if loss == 1)
         flaky = {link: loss for link, loss in losses.items() if loss < 1}
         at_s = self._backend.set_links(Links(delays_s, cut, flaky, self._spec.jitter_s))
+        added_s = {link: s for link, s in self._delays_s.items() if s and NEWCOMER not in link}
         faulty = {
-            (member_label(a), member_label(b)): _describe_loss(loss)
-            for (a, b), loss in losses.items()
+            (member_label(a), member_label(b)): _describe_link(
+                losses.get((a, b), 0.0), added_s.get((a, b), 0.0)
+            )
+            for a, b in losses | added_s
         }
         self._link_events += link_events(self._link_events, at_s, faulty)
         return at_s
@@ -492,6 +501,13 @@ def _describe(change: Change) -> str:
 
 def _describe_loss(loss: float) -> str:
     return "cut" if loss == 1 else f"{100 * loss:g}% loss"
+
+
+def _describe_link(loss: float, delay_s: float) -> str:
+    faults = [_describe_loss(loss)] if loss else []
+    if delay_s and loss < 1:
+        faults.append(f"{1e3 * delay_s:g} ms delay")
+    return " and ".join(faults)
 
 
 def _member_names(ids: Iterable[ReplicaId]) -> tuple[str, ...]:

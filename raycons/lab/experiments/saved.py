@@ -33,7 +33,7 @@ from raycons.lab.variants.runner import MessageCounts
 from raycons.runtime.member.monitoring.trace_recorder import separate_roles
 
 SUFFIX = ".raycons"
-VERSION = 1
+VERSION = 2  # it has kinds of events that a reader of version 1 would call damage
 
 
 class _Header(msgspec.Struct):

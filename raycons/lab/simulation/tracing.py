@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from typing import Any
 
-from raycons.charts.events import Event, Kind
+from raycons.charts.events import LOCAL_IO, Event, Kind
 from raycons.consensus.contract import Entry, Term
 from raycons.consensus.paxos.multipaxos.slots import Slots
 from raycons.consensus.quorum import Index, ReplicaId
@@ -21,6 +21,7 @@ from raycons.trace.logs import encode_runs
 
 TRACED_METHODS = (
     "start", "crash", "pause", "resume", "send", "event", "_receive", "_on_peer_lost", "_end_turn",
+    "_serve", "respond", "sync", "_report_durable",
 )  # fmt: skip
 PAUSED = spans.PAUSED
 MAX_RUNS = 32  # the newest; the player has room for fewer entries than that
@@ -95,7 +96,14 @@ def describe_cut(unreachable: Collection[EndpointId], members: int) -> str:
 class GroupTracer:
     """Records these processes, which must not have started yet, and all that join later."""
 
-    def __init__(self, world: World, network: Network, processes: Iterable[MemberProcess]) -> None:
+    def __init__(
+        self,
+        world: World,
+        network: Network,
+        processes: Iterable[MemberProcess],
+        make_recorder: Callable[[ReplicaId, Callable[[], float]], TraceRecorder] = TraceRecorder,
+    ) -> None:
+        self._make_recorder = make_recorder
         self._world = world
         self._network = network
         self._limit = float("inf")
@@ -126,11 +134,12 @@ class GroupTracer:
         for watched in self._watched.values():
             events = watched.witness.take(limit)
             watched.events += events
-            self.is_complete &= len(events) < self._limit
+            self.is_complete &= sum(it.kind not in LOCAL_IO for it in events) < self._limit
         self._limit = limit
 
     def _trace(self, process: MemberProcess) -> None:
-        self._watched[process.address] = _ProcessTracer(process, lambda: self._world.now)
+        recorder = self._make_recorder(process.address, lambda: self._world.now)
+        self._watched[process.address] = _ProcessTracer(process, recorder)
 
     def _on_endpoint_added(self, add: Callable[[Any], None], endpoint: Any) -> None:
         if isinstance(endpoint, MemberProcess):
@@ -148,9 +157,9 @@ class GroupTracer:
 class _ProcessTracer:
     """Wraps the methods of a process: each method here receives the original of the same name."""
 
-    def __init__(self, process: MemberProcess, clock: Callable[[], float]) -> None:
+    def __init__(self, process: MemberProcess, witness: TraceRecorder) -> None:
         self.process = process
-        self.witness = TraceRecorder(process.address, clock)
+        self.witness = witness
         self.events: list[Event] = []  # taken from the witness
         self._log = LogTracer(self.witness)
         self._cut_off = ""  # from whom, in words, while it is disconnected from most members
@@ -162,7 +171,7 @@ class _ProcessTracer:
         """The process starts or restarts."""
         process = self.process
         if process.incarnation:
-            self.witness.note(Kind.RESTARTED)
+            self.witness.restarted()
         self._record_outage(self._cut_off)
         start()
         if process.engine is not None:
@@ -211,6 +220,24 @@ class _ProcessTracer:
     ) -> None:
         self.witness.received(self._address(sender), message)
         receive(sender, message, now)
+
+    def _serve(self, serve: Callable[..., None], client: int, message: Any, now: float) -> None:
+        self.witness.requested(self.process._endpoints.get(client, 0), message)
+        serve(client, message, now)
+
+    def respond(self, respond: Callable[..., None], client: int, message: Any) -> None:
+        """The process sends a message to a client."""
+        self.witness.replied(self.process._endpoints.get(client, 0), message)
+        respond(client, message)
+
+    def sync(self, sync: Callable[[int], None], number: int) -> None:
+        """The process requests a sync."""
+        self.witness.sync_requested(number)
+        sync(number)
+
+    def _report_durable(self, report: Callable[..., None], number: int, now: float) -> None:
+        self.witness.synced(number)
+        report(number, now)
 
     def _on_peer_lost(self, lose: Callable[..., None], peer: ReplicaId, now: float) -> None:
         self.witness.lost(peer)

@@ -214,6 +214,8 @@ class EngineRunner:
             self._transport.send(to, GROUP, message)
 
     def respond(self, client: ClientId, message: Any) -> None:
+        if self._recorder is not None:
+            self._recorder.replied(client, message)
         probe = self._probe
         if probe is not None and type(message) is Answer:
             if message.request == probe[1] and client == probe[0]:
@@ -238,6 +240,8 @@ class EngineRunner:
         os.sched_yield()
 
     def sync(self, number: int) -> None:
+        if self._recorder is not None:
+            self._recorder.sync_requested(number)
         self._asked_sync = number
         self._syncer.request(number)
 
@@ -318,6 +322,8 @@ class EngineRunner:
         """A message from a client."""
         if group != GROUP or self._stopped:
             return
+        if self._recorder is not None:
+            self._recorder.requested(client, message)
         was_owed, self._turn_owed = self._turn_owed, True
         now = boottime()
         if type(message) is GetStatus and message == GetStatus(message.request):
@@ -372,6 +378,8 @@ class EngineRunner:
     def _on_durable(self, number: int) -> None:
         if self._stopped or self.missing_file:
             return
+        if self._recorder is not None:
+            self._recorder.synced(number)
         now = boottime()
         if self._call_engine(self.engine.durable, number, now):
             self._end_turn_at(now)

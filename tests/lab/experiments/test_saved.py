@@ -75,7 +75,7 @@ def test_an_unreadable_file_is_explained(tmp_path: Path) -> None:
         file.write_bytes(content)
         with pytest.raises(raycons.BadArgument, match="not a saved experiment, or is damaged"):
             load(file)
-    file.write_bytes(gzip.compress(msgspec.msgpack.encode({"raycons_experiment": 2})))
+    file.write_bytes(gzip.compress(msgspec.msgpack.encode({"raycons_experiment": 3})))
     with pytest.raises(raycons.BadArgument, match="upgrade raycons"):
         load(file)
 

@@ -37,6 +37,11 @@ class ClientReply(_Message, frozen=True):
 
     reply: Reply
 
+    @property
+    def request(self) -> int:
+        """The id of the request."""
+        return self.reply.request_id
+
 
 class Elected(_Message, frozen=True):
     """Node to all clients: it has announced that it leads."""

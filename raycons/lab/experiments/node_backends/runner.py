@@ -72,7 +72,17 @@ def node_recorder(id: ReplicaId, clock: Callable[[], float]) -> TraceRecorder:
     return TraceRecorder(id, clock, describe=_describe)
 
 
-def _describe(message: PeerMessage) -> str:
+def _kind_of(message: PeerMessage | ClientRequest | ClientReply) -> str:
+    if isinstance(message, PeerMessage):
+        return message.kind
+    if isinstance(message, ClientRequest):
+        return "read request" if message.request.op == "get" else "write request"
+    return "refusal" if message.reply.refused else "reply"
+
+
+def _describe(message: PeerMessage | ClientRequest | ClientReply) -> str:
+    if not isinstance(message, PeerMessage):
+        return _kind_of(message)
     fields = []
     for name, value in message.fields.items():
         if isinstance(value, _CONTAINERS) and len(value) > MAX_TRACED_ITEMS:
@@ -137,12 +147,17 @@ class NodeRunner:
                 self._ports.respond(client, Elected(self.led_term))
         else:
             self._clients[message.request.id % self._connections] = client
+            self._ports.recorder.requested(client, message)
             self._call(self.host.request, message.request)
 
     def durable(self, number: int) -> None:
         """The journal is on disk up to this record."""
         self._durable = number
-        while self._held and self._held[0][0] <= number and not self._has_failed:
+        self._ports.recorder.synced(number)
+        self._release_durable()
+
+    def _release_durable(self) -> None:
+        while self._held and self._held[0][0] <= self._durable and not self._has_failed:
             self._release(self._held.popleft()[1])
 
     def fail(self, error: NodeError) -> None:
@@ -163,11 +178,12 @@ class NodeRunner:
             self._announce(role, term)
         if effects.changes:
             self._written += 1
+            self._ports.recorder.sync_requested(self._written)
             self._ports.append(effects.changes, self._written)
         if effects.timers:
             self._set_alarm()
         self._held.append((self._written, effects))
-        self.durable(self._durable)
+        self._release_durable()
 
     def _release(self, effects: Effects) -> None:
         ports = self._ports
@@ -177,7 +193,9 @@ class NodeRunner:
             self._send(self._ids[send.to], PeerMessage(send.kind, send.fields))
         for reply in effects.replies:
             if self._clients and (number := reply.request_id % self._connections) in self._clients:
-                ports.respond(self._clients[number], ClientReply(reply))
+                client, message = self._clients[number], ClientReply(reply)
+                ports.recorder.replied(client, message)
+                ports.respond(client, message)
 
     def _send(self, to: ReplicaId, message: PeerMessage) -> None:
         ports = self._ports

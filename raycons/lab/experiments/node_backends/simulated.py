@@ -163,7 +163,7 @@ class _Process:
         backend, spec = self._backend, self._backend.spec
         assert spec.node is not None
         if self.incarnation:
-            self.recorder.note(Kind.RESTARTED)
+            self.recorder.restarted()
         self.incarnation += 1
         self.running = True
         self.disk.sync()

@@ -1,4 +1,4 @@
-"""Describes messages between replicas in a few words, for charts."""
+"""Describes messages in a few words, for charts."""
 
 import re
 from collections.abc import Callable, Sequence
@@ -10,6 +10,7 @@ from raycons.consensus.paxos.caspaxos import messages as caspaxos
 from raycons.consensus.paxos.multipaxos import messages as multipaxos
 from raycons.consensus.paxos.multipaxos.ballots import ballot_text, round_of
 from raycons.consensus.raft import messages as raft
+from raycons.runtime.member import protocol
 
 HEARTBEAT = "heartbeat"  # the first word for the most frequent messages
 
@@ -108,6 +109,10 @@ _WORDS: dict[type, Callable[[Any], str]] = {
     caspaxos.Query: lambda m: f"what is {_key(m.key)}?",
     caspaxos.Told: lambda m: f"this is {_key(m.key)}",
     caspaxos.Bundle: _bundle,
+    protocol.Submit: lambda _: "write request",
+    protocol.Read: lambda _: "read request",
+    protocol.Answer: lambda _: "reply",
+    protocol.Refused: lambda _: "refusal",
 }
 
 

@@ -1,4 +1,4 @@
-"""Records the messages and role changes of a replica for tracing."""
+"""Records the messages, requests, syncs and role changes of a replica for tracing."""
 
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -9,6 +9,7 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.runtime.member.monitoring.message_text import describe_message, format_term
 
 MAX_MESSAGES_PER_POLL = 200  # the most messages in one answer; a busy member has thousands
+_OF_A_TURN = (Kind.SENT, Kind.REPLY, Kind.SYNC)
 TURN_S = 0.0005  # the approximate time from a decision to its messages
 
 
@@ -28,6 +29,12 @@ def separate_roles(duties: Mapping[ReplicaId, Duty]) -> dict[str, str]:
     ({'m1': 'acceptor'}, {})
     """
     return {member_label(id): duty.name.lower() for id, duty in duties.items() if duty != Duty.ALL}
+
+
+def request_id(message: Any) -> int | None:
+    """The number that a client's request shares with its reply; None for other messages."""
+    request = getattr(message, "request", None)
+    return getattr(request, "id", request)  # a `Node` gets the whole request as one object
 
 
 class TraceRecorder:
@@ -51,6 +58,9 @@ class TraceRecorder:
         self._most_messages = float("inf")
         self._events: list[Event] = []
         self._messages = 0
+        self._local_io = 0  # it has its own limit, so that it displaces no messages
+        self._asked_sync = self._synced = 0
+        self._has_sync_event = False  # for the start of the latest sync
         self._committed = 0
 
     def sent(self, to: ReplicaId, message: Any) -> None:
@@ -69,6 +79,46 @@ class TraceRecorder:
                 Event(self._clock(), self._name, kind, words, "", member_label(peer))
             )
 
+    def requested(self, client: int, message: Any) -> None:
+        """Record a message from a client, if it is a request."""
+        self._client_message(Kind.REQUEST, client, message)
+
+    def replied(self, client: int, message: Any) -> None:
+        """Record a message to a client, if it answers a request."""
+        self._client_message(Kind.REPLY, client, message)
+
+    def _client_message(self, kind: Kind, client: int, message: Any) -> None:
+        if self._local_io < self._most_messages and (id := request_id(message)) is not None:
+            self._local_io += 1
+            words, peer = self._describe(message), f"c{abs(client)}"
+            self._events.append(Event(self._clock(), self._name, kind, words, peer=peer, index=id))
+
+    def sync_requested(self, number: int) -> None:
+        """Record that the writes up to this one need a sync. One sync runs at a time."""
+        if self._asked_sync <= self._synced < number:
+            self._begin_sync()
+        self._asked_sync = number
+
+    def synced(self, number: int) -> None:
+        """Record the end of a sync, and the start of the next one if later writes wait for it."""
+        if self._synced < min(number, self._asked_sync):
+            if self._has_sync_event:
+                self.note(Kind.SYNCED)
+            if number < self._asked_sync:
+                self._begin_sync()
+        self._synced = number
+
+    def _begin_sync(self) -> None:
+        self._has_sync_event = self._local_io < self._most_messages
+        if self._has_sync_event:
+            self._local_io += 2
+            self.note(Kind.SYNC)
+
+    def restarted(self) -> None:
+        """Record a new process, whose writes are numbered from the start."""
+        self._asked_sync = self._synced = 0
+        self.note(Kind.RESTARTED)
+
     def event(self, name: str, fields: Mapping[str, Any]) -> None:
         """Record an event of the engine, if it is a change of role."""
         if name == "role-changed":
@@ -83,7 +133,9 @@ class TraceRecorder:
         events, at_s = self._events, self._clock()
         place = len(events)
         while (
-            place and events[place - 1].kind is Kind.SENT and at_s - events[place - 1].at_s < TURN_S
+            place
+            and events[place - 1].kind in _OF_A_TURN
+            and at_s - events[place - 1].at_s < TURN_S
         ):
             place -= 1
         if place < len(events):
@@ -110,6 +162,7 @@ class TraceRecorder:
 
     def take(self, most_messages: float = float("inf")) -> list[Event]:
         """Remove and return the events; `most_messages` limits the messages until the next call."""
-        events, self._events, self._messages = self._events, [], 0
+        events, self._events = self._events, []
+        self._messages = self._local_io = 0
         self._most_messages = most_messages
         return events
