@@ -49,7 +49,6 @@ OTHER_PAGES = {
     "docs/guides/slurm.md": "tests/docs/test_slurm_guide.py",
     "docs/reference/buckets.md": "tests/features/archive/test_servers.py",
     "docs/guides/histories.md": "tests/verify/test_docs.py",
-    "docs/reference/histories.md": "tests/verify/test_docs.py",
     "docs/guides/compare-protocols.md": "tests/lab/grids/test_docs.py",
     "docs/guides/testing.md": "tests/features/api/test_pytest_plugin.py",
     "docs/guides/transactions.md": "tests/features/transactions/test_docs.py",

@@ -1,6 +1,6 @@
 // Steps through each scenario on the page: a message diagram with one column per step, and the
 // fields of all members after the current step. `steps.py` defines the scene.
-const [TOP, LANE, MIN_COLUMN] = [22, 26, 14]; // in pixels
+const [TOP, LANE, MIN_COLUMN] = [22, 26, 20]; // in pixels
 const GAP = 7; // between a message that does not arrive and its receiver
 
 const VIEW = `
@@ -130,7 +130,8 @@ class StepPlayer extends Player {
   reveal(pane, selector) {
     const [outer, inner] = [pane, pane.querySelector(selector)].map((it) => it?.getBoundingClientRect());
     if (!inner) return;
-    if (inner.left < outer.left || inner.right > outer.right) pane.scrollLeft += inner.left - outer.left - outer.width / 3;
+    const left = pane.querySelector("th")?.getBoundingClientRect().right ?? outer.left; // the names stay in place
+    if (inner.left < left || inner.right > outer.right) pane.scrollLeft += inner.left - Math.max(left, outer.left + outer.width / 3);
     if (inner.top < outer.top + LANE || inner.bottom > outer.bottom) pane.scrollTop += inner.top - outer.top - 2 * LANE;
   }
 

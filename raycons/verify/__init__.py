@@ -18,10 +18,11 @@ search          searches for an order of operations that explains the results
 order           the real-time order of operations
 unknowns        tracks the operations of unknown outcome during the search
 dancing_links   a list that supports backtracking in constant time
-window          finds a small part of a history that is not linearizable
-violation       describes that part
+window          refutes a history from its last operations, if the search is hard
+causes          selects the operations that explain a violation
+violation       describes them
 explanation     explains a violation in a terminal
-picture         draws a violation as SVG
+picture         draws a violation as SVG or HTML
 """
 
 from raycons.verify.checker import Verdict, check

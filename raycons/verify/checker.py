@@ -1,8 +1,8 @@
-"""Checks whether a history is linearizable (Herlihy and Wing 1990), and finds a part that is not.
+"""Checks whether a history is linearizable (Herlihy and Wing 1990), and explains why it is not.
 
 Each object is searched separately (`Model.partition`), small ones first. If a search makes no
 progress for a while, it is interrupted to check whether the last few operations cannot be explained
-from any state at all (`window.smallest_window`). That settles the question without searching
+from any state at all (`window.refute`). That settles the question without searching
 everything before them.
 """
 
@@ -16,20 +16,10 @@ from raycons.verify.history import Operation
 from raycons.verify.models import KeyValue, Model
 from raycons.verify.search import LinearizationSearch, SearchTimeout
 from raycons.verify.violation import Violation, violation
-from raycons.verify.window import (
-    MAX_STEPS_WITHOUT_PROGRESS,
-    SMALL,
-    Window,
-    WindowSearch,
-    drop_irrelevant,
-    shrink,
-    smallest_window,
-    up_to,
-)
+from raycons.verify.window import MAX_STEPS_WITHOUT_PROGRESS, refute
 
 Answer = Literal["linearizable", "not linearizable", "undecided"]
 
-SHRINK_TIMEOUT_S = 10.0  # the time limit for shrinking a violation, which is optional
 BUDGET_FACTOR = 4  # the factor by which a search may run longer after each interruption
 
 
@@ -76,42 +66,35 @@ def check(
     undecided = 0
     for ops in sorted(objects.values(), key=len):
         try:
-            window = _find_violating_window(ops, WindowSearch(model, lambda: clock() >= end))
+            failed = _failed_search(ops, model, lambda: clock() >= end)
         except SearchTimeout:
             undecided += 1
             continue
-        if window is not None:
-            small = _minimize(window, model, clock)
-            shown = violation(small, model, len(ops))
+        if failed is not None:
+            shown = violation(ops, model, failed)
             return Verdict("not linearizable", len(history), len(objects), undecided, shown)
     answer: Answer = "undecided" if undecided else "linearizable"
     return Verdict(answer, len(history), len(objects), undecided, None)
 
 
-def _find_violating_window(ops: Sequence[Operation], trial: WindowSearch) -> Window | None:
-    """Operations among `ops` that no order explains, or None; raises SearchTimeout."""
-    if trial.late():
+def _failed_search(
+    ops: Sequence[Operation], model: Model, late: Callable[[], bool]
+) -> LinearizationSearch | None:
+    """The search through `ops` if no order explains them, or None; raises SearchTimeout."""
+    if late():
         raise SearchTimeout
-    model = trial.model
-    search = LinearizationSearch(model.simplified(ops), model, model.initial(), trial.late)
+    search = LinearizationSearch(model.simplified(ops), model, model.initial(), late)
     patience = MAX_STEPS_WITHOUT_PROGRESS
-    while (found := search.run(patience)) is None:
-        near = smallest_window(ops, search, trial)
-        if near is not None:
-            return near
-        patience *= BUDGET_FACTOR
-    if found.complete:
-        return None
-    whole = up_to(ops, search)
-    near = smallest_window(ops, search, trial) if len(whole.ops) > SMALL else None
-    return near or whole
-
-
-def _minimize(window: Window, model: Model, clock: Callable[[], float]) -> Window:
-    end = clock() + SHRINK_TIMEOUT_S
-    trial = WindowSearch(model, lambda: clock() >= end)
+    limit = None
     try:
-        window = shrink(window, trial)
-        return drop_irrelevant(window, trial)
+        while (is_complete := search.run(patience)) is None:
+            limit = refute(ops, search, model, late) or limit
+            # The search must get that far, or it would blame an earlier response that is correct.
+            if limit is not None and search.stuck_at >= limit:
+                return search
+            patience *= BUDGET_FACTOR
     except SearchTimeout:
-        return window
+        if limit is None:
+            raise
+        return search
+    return None if is_complete else search

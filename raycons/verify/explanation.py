@@ -1,12 +1,14 @@
 """Explains a violation on a terminal: the operations over time, and why no order explains them."""
 
 from collections.abc import Iterator
+from itertools import zip_longest
 
 from raycons.verify.history import Operation
 from raycons.verify.violation import Violation
 
 BAR = 32  # characters from the first call to the last return
 NS_PER_MS = 1e6
+ORDER_TITLE = "From an order that explains all earlier responses"
 
 
 def explain(violation: Violation) -> list[str]:
@@ -16,84 +18,83 @@ def explain(violation: Violation) -> list[str]:
     >>> put = Operation(0, "put", "x", 0, 1_000_000, "1")
     >>> get = Operation(1, "get", "x", 2_000_000, 4_000_000)
     >>> print("\n".join(explain(check([put, get]).violation)))
-    x: nothing explains these 2 of 2 operations
+    x: no order of its 2 operations explains client 1's `get: absent`
     <BLANKLINE>
       client  operation    from ms  to ms
-           0  put "1"        0.000  1.000  |=======|
-           1  get: absent    2.000  4.000                  |==============|  <- impossible
+           0  put "1"        0.000  1.000  |=========|
+           1  get: absent    2.000  4.000                      |==========|  <- impossible
     <BLANKLINE>
-    The longest order that agrees with the answers:
-      before             absent
-      0: put "1"    then "1"
-    One of these must come next, but none can:
-      1: get: absent    not possible where the state is "1"
+    From an order that explains all earlier responses:
+      before          absent
+      0: put "1"      then "1"
+      1: get: absent  not possible where the state is "1"
+    It was possible until client 0's `put "1"` took effect.
     """
+    rows = list(steps(violation))
+    wide = max(len(what) for what, _ in rows)
     return [
-        f"{violation.key}: nothing explains these {len(violation.operations):,} of"
-        f" {violation.of:,} operations",
+        headline(violation),
         "",
-        *_timeline(violation),
+        *timeline(violation),
         "",
-        *_explanation(violation),
+        f"{ORDER_TITLE}:",
+        *(f"  {what:<{wide}}  {state}" for what, state in rows),
+        *(finding.text for finding in violation.findings),
     ]
 
 
-def span(violation: Violation) -> tuple[int, int]:
-    """The times of the first call and of the last return, or of a later call without one."""
-    ops = violation.operations
-    end = max(op.call if op.returned is None else op.returned for op in ops)
-    begin = min(op.call for op in ops)
-    return begin, max(end, begin + 1)
+def headline(violation: Violation) -> str:
+    """The violation in one line."""
+    op = violation.impossible
+    count = f"{violation.of:,} operation{'s' * (violation.of != 1)}"
+    return (
+        f"{violation.key}: no order of its {count} explains client {op.client}'s"
+        f" `{violation.told(op)}`"
+    )
 
 
-def annotation(violation: Violation, place: int) -> str:
-    """A remark about an operation, such as "impossible"."""
-    op = violation.operations[place]
-    if op is violation.impossible:
-        return "impossible"
-    return "before these, among them, or never" if place in violation.loose else ""
-
-
-def _timeline(violation: Violation) -> Iterator[str]:
-    begin, end = span(violation)
-    rows = [("client", "operation", "from ms", "to ms")]
-    for op in violation.operations:
-        until = "?" if op.returned is None else f"{(op.returned - begin) / NS_PER_MS:.3f}"
-        since = f"{(op.call - begin) / NS_PER_MS:.3f}"
-        rows.append((str(op.client), violation.told(op), since, until))
-    wide = [max(len(row[column]) for row in rows) for column in range(4)]
-    for place, (client, what, since, until) in enumerate(rows, -1):
-        line = f"  {client:>{wide[0]}}  {what:<{wide[1]}}  {since:>{wide[2]}}  {until:>{wide[3]}}"
-        if place >= 0:
-            line += f"  {_bar(violation.operations[place], begin, end)}"
-            note = annotation(violation, place)
-            line += f" <- {note}" if note else ""
-        yield line.rstrip()
-
-
-def _bar(op: Operation, begin: int, end: int) -> str:
-    def column(time: int) -> int:
-        return min((time - begin) * BAR // (end - begin), BAR - 1)
-
-    first = column(op.call)
-    last = BAR - 1 if op.returned is None else column(op.returned)
-    close = ">" if op.returned is None else "|"
-    bar = "|" + "=" * (last - first - 1) + close if last > first else "|"
-    return " " * first + bar + " " * (BAR - first - len(bar)) + " "
-
-
-def _explanation(violation: Violation) -> Iterator[str]:
-    yield "The longest order that agrees with the answers:"
-    start = violation.start
-    if violation.is_cut:
-        start += "  (or any other state: none makes the order longer)"
-    steps = [
-        (f"{one.op.client}: {violation.told(one.op)}", one.state) for one in violation.explained
-    ]
-    wide = max(len(what) for what, _ in [*steps, ("before", "")])
-    yield f"  {'before':<{wide}}         {start}"
-    for what, state in steps:
-        yield f"  {what:<{wide}}    then {state}"
-    yield "One of these must come next, but none can:"
+def steps(violation: Violation) -> Iterator[tuple[str, str]]:
+    """The rows of the order: what happened, and the state after it."""
+    yield "before", violation.start
+    for step, omitted in zip_longest(violation.explained, (0, *violation.omitted[1:])):
+        if omitted:
+            yield "...", f"{omitted:,} more change{'s' * (omitted != 1)}"
+        if step:
+            yield f"{step.op.client}: {violation.told(step.op)}", f"then {step.state}"
     for dead in violation.dead_ends:
-        yield f"  {dead.op.client}: {violation.told(dead.op)}    {dead.reason}"
+        yield f"{dead.op.client}: {violation.told(dead.op)}", dead.reason
+
+
+def times(violation: Violation, op: Operation) -> tuple[str, str]:
+    """Its call and its return, in milliseconds since the first call that is shown."""
+    begin = violation.operations[0].call
+    until = "?" if op.returned is None else f"{(op.returned - begin) / NS_PER_MS:.3f}"
+    return f"{(op.call - begin) / NS_PER_MS:.3f}", until
+
+
+def extent(violation: Violation, op: Operation) -> tuple[float, float]:
+    """Where its bar begins and ends, from 0 to 1.
+
+    Calls and returns are evenly spaced. Only their order matters, and to scale, operations that
+    follow each other closely would seem to overlap.
+    """
+    ops = violation.operations
+    moments = sorted({it.call for it in ops} | {it.returned for it in ops if not it.unknown})  # type: ignore[type-var]
+    last = max(len(moments) - 1 + any(it.unknown for it in ops), 1)
+    return moments.index(op.call) / last, 1 if op.unknown else moments.index(op.returned) / last
+
+
+def timeline(violation: Violation) -> Iterator[str]:
+    """A table of the operations, with a bar for each."""
+    ops = violation.operations
+    rows = [("client", "operation", "from ms", "to ms")]
+    rows += [(str(op.client), violation.told(op), *times(violation, op)) for op in ops]
+    wide = [max(len(row[column]) for row in rows) for column in range(4)]
+    for op, (client, what, since, until) in zip((None, *ops), rows, strict=True):
+        line = f"  {client:>{wide[0]}}  {what:<{wide[1]}}  {since:>{wide[2]}}  {until:>{wide[3]}}"
+        if op is not None:
+            first, last = (int(share * (BAR - 1)) for share in extent(violation, op))
+            close = ">" if op.unknown else "|"
+            bar = " " * first + "|" + ("=" * (last - first - 1) + close if last > first else "")
+            line += f"  {bar:<{BAR}}" + "  <- impossible" * (op is violation.impossible)
+        yield line.rstrip()

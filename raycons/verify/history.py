@@ -32,10 +32,17 @@ import msgspec
 
 from raycons.errors import BadHistory
 from raycons.util.nesting import decode_json
-from raycons.verify.json_input import decode_fields, normalize, read_objects
+from raycons.verify.json_input import decode_fields, is_from_jepsen, normalize, read_objects
 
 SHOWN_BYTES = 60  # the shown part of an invalid line
 MAX_DEPTH = 400  # of a line; the checker needs two of Python's 1,000 frames for each level
+FROM_JEPSEN = (
+    "this is a Jepsen history. Convert each invocation and its completion to one line of JSON: "
+    "'process' becomes 'client'; 'f' becomes 'op' (read is get, write is put); their two values of "
+    "'time' become 'call' and 'return'; and 'value' becomes 'key' (any string for one register) "
+    "and 'value', or 'out' for a read, or 'old' and 'value' with 'out': true for a cas. For the "
+    "'type' info, set 'return' to null. Omit the 'type' fail, and the nemesis"
+)
 
 
 class Operation(msgspec.Struct, frozen=True, rename={"returned": "return"}):
@@ -108,7 +115,12 @@ def read_history(
     except OSError as error:
         raise BadHistory(f"the file cannot be read: {error.strerror}") from error
     lines = list(read_objects(data))
-    history = [_parse_operation(number, line, operations) for number, line in lines]
+    try:
+        history = [_parse_operation(number, line, operations) for number, line in lines]
+    except BadHistory as error:
+        if is_from_jepsen(data):
+            raise BadHistory(FROM_JEPSEN) from error
+        raise
     for (number, _), operation in zip(lines, history, strict=True):
         if text := objection(operation):
             raise BadHistory(f"line {number}: {text}")

@@ -14,9 +14,18 @@ from typing import Any
 import msgspec
 
 MAX_EXACT_FLOAT = 2**53  # above it, a float may differ from the integer that it was
+HEAD_BYTES = 4096  # the part of a file that shows its format
 _SEPARATORS = re.compile(r"[\s,\[\]]*")  # what separates the objects of an array
 _end_of = json.JSONDecoder().raw_decode
 _decode = msgspec.json.Decoder(dict[str, Any]).decode
+
+
+def is_from_jepsen(data: bytes) -> bool:
+    """Whether a file begins like a history of Jepsen or Maelstrom, as EDN, JSON or a text log."""
+    head = data[:HEAD_BYTES]
+    is_edn = re.search(rb":type\s+:(invoke|info)\b|\d\s+:invoke\s+:", head)
+    is_json = re.search(rb'"type"\s*:\s*":?(invoke|info)"', head) and b'"process"' in head
+    return bool(is_edn or is_json) and b'"call"' not in head
 
 
 def read_objects(data: bytes) -> Iterator[tuple[int, bytes]]:

@@ -36,7 +36,6 @@ point before u, and the search visits that point as well.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from raycons.verify.dancing_links import DancingLinks
@@ -52,15 +51,6 @@ _NOTHING: Final = object()  # `before`, if the outcome of the last operation is 
 
 class SearchTimeout(Exception):
     """The deadline passed before there was an answer."""
-
-
-@dataclass(frozen=True, slots=True)
-class SearchResult:
-    """The end of a search."""
-
-    complete: bool  # whether all returned operations are explained; if not, no order explains all
-    linearized: tuple[int, ...]  # a longest explanation, as indexes into the given operations
-    position: int  # the number of returns that it explains
 
 
 class Path(NamedTuple):
@@ -84,7 +74,6 @@ class StackFrame(NamedTuple):
 
     point: SearchState
     path: Path | None
-    length: int
     options: Iterator[tuple[int, Any]]  # an operation, and the state after it
 
 
@@ -116,7 +105,7 @@ class LinearizationSearch:
 
     def _begin(self, state: Any) -> None:
         point = SearchState(0, 0, state, _NOTHING)
-        self._best = StackFrame(point, None, 0, self._options(point))
+        self._best = StackFrame(point, None, self._options(point))
         self._frames = [self._best]
         self._seen = {_cache_key(point)}
 
@@ -125,8 +114,13 @@ class LinearizationSearch:
         """The number of returns that the longest explanation so far covers."""
         return self._best.point.position
 
-    def run(self, patience: int | None = None) -> SearchResult | None:
-        """Search until an explanation is complete, or no option is left.
+    @property
+    def stuck_at(self) -> int:
+        """The time of the first return that it does not cover."""
+        return self.ops[self.order.by_return[self.position]].returned or 0
+
+    def run(self, patience: int | None = None) -> bool | None:
+        """Search until an order explains all responses (True), or no option is left (False).
 
         Args:
             patience: return None after this many points without progress; the next call continues.
@@ -156,19 +150,22 @@ class LinearizationSearch:
             seen.add(memory)
             self._remove(op)
             options = self._options(point)
-            frames.append(StackFrame(point, Path(op, frame.path), frame.length + 1, options))
-            if _progress(frames[-1]) > _progress(self._best):
+            frames.append(StackFrame(point, Path(op, frame.path), options))
+            if point.position > self.position:
                 self._best = frames[-1]
                 limit = len(seen) + patience if patience is not None else None
             if limit is not None and len(seen) > limit:
                 return None
-        return SearchResult(self.position == last, _path_to_tuple(self._best.path), self.position)
+        return self.position == last
 
-    def possible_next(self, found: SearchResult) -> list[int]:
-        """Every known operation that real time allows after the explanation found."""
-        done = set(found.linearized)
-        opens = self.order.opens
-        return [op for op in self.order.known if op not in done and opens[op] <= found.position]
+    def longest_order(self) -> list[int]:
+        """The indexes of operations, in an order that explains the first `position` returns."""
+        ops: list[int] = []
+        path = self._best.path
+        while path is not None:
+            ops.append(path.op)
+            path = path.earlier
+        return ops[::-1]
 
     # --- one point --------------------------------------------------------------------------------
 
@@ -252,15 +249,3 @@ class LinearizationSearch:
 
 def _cache_key(point: SearchState) -> Hashable:
     return point.position, point.taken, hashable(point.state)
-
-
-def _progress(frame: StackFrame) -> tuple[int, int]:
-    return frame.point.position, frame.length
-
-
-def _path_to_tuple(path: Path | None) -> tuple[int, ...]:
-    ops: list[int] = []
-    while path is not None:
-        ops.append(path.op)
-        path = path.earlier
-    return tuple(reversed(ops))

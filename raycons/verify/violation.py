@@ -1,21 +1,24 @@
-"""Describes a part of a history that no order of operations explains."""
+"""Describes a response that no order of operations explains."""
 
-from dataclasses import dataclass
+from bisect import bisect_left
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, fields
+from itertools import pairwise, zip_longest
+from os.path import commonprefix
 from typing import Any
 
-import msgspec
-
+from raycons.verify.causes import Causes
 from raycons.verify.history import Operation
-from raycons.verify.models.contract import IMPOSSIBLE, Model
-from raycons.verify.search import LinearizationSearch, SearchResult
-from raycons.verify.window import Window, WindowSearch
+from raycons.verify.models.contract import IMPOSSIBLE, Model, as_text
+from raycons.verify.search import LinearizationSearch
 
-MAX_VALUE_CHARACTERS = 48  # the shown part of a value, in characters
+MAX_VALUE_CHARACTERS = 48  # longer values are abbreviated
+KEPT = 12  # the characters that remain of such a value on each side of a difference
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """An operation of the longest explanation, and the state after it."""
+    """An operation of the order that was found, and the state after it."""
 
     op: Operation
     state: str
@@ -30,26 +33,42 @@ class Dead:
 
 
 @dataclass(frozen=True, slots=True)
+class Finding:
+    """An operation that the impossible one conflicts with, and a sentence that says how."""
+
+    op: Operation
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
 class Violation:
-    """The smallest non-linearizable part that was found in one object's history."""
+    """The first impossible response in one object's history, and the operations that led to it.
+
+    The steps are an excerpt from an order that explains all earlier responses of the whole history.
+    """
 
     key: str  # the key of its operations, or several
     operations: tuple[Operation, ...]  # in the order of their calls
-    loose: frozenset[int]  # operations that may also have happened before all others, or never
+    loose: frozenset[int]  # the indexes of those that may have taken effect later, or never
     impossible: Operation  # it returned, but cannot have taken effect by then
-    # The state before them. If earlier operations were cut off, it is the one that explains the
-    # most.
-    start: str
-    # Whether earlier operations were cut off. If so, the rest is impossible from every state.
-    is_cut: bool
-    explained: tuple[Step, ...]  # a longest order that agrees with the model
-    dead_ends: tuple[Dead, ...]  # the operations that could come next in real time
+    start: str  # the state before the first step
+    is_cut: bool  # whether earlier operations led to that state
+    explained: tuple[Step, ...]
+    dead_ends: tuple[Dead, ...]  # the impossible operation
     of: int  # the number of operations on the object in the whole history
+    omitted: tuple[int, ...] = ()  # before each step, the number of changes that are not shown
+    findings: tuple[Finding, ...] = ()
+    labels: tuple[str, ...] = ()  # of `operations`
 
     def told(self, op: Operation) -> str:
         """Describe an operation and its response, including the key if there are several."""
-        several = len({one.key for one in self.operations}) > 1
-        return f"{printable(op.key)} {describe(op)}" if several else describe(op)
+        labels = zip(self.operations, self.labels, strict=False)
+        return next((text for it, text in labels if it is op), None) or label(op, self.operations)
+
+    def __setstate__(self, state: list[Any]) -> None:
+        # Pickles up to 0.10.0 lack the last fields.
+        for field, value in zip_longest(fields(self), state, fillvalue=()):
+            object.__setattr__(self, field.name, value)  # type: ignore[union-attr]
 
 
 def printable(key: str) -> str:
@@ -57,82 +76,85 @@ def printable(key: str) -> str:
     return repr(key)[1:-1]
 
 
-def describe(op: Operation) -> str:
+def label(op: Operation, among: Collection[Operation], states: Collection[str] = ()) -> str:
     """An operation and its answer, as in `cas "1" -> "2": true`."""
-    text = op.op
+    texts = {*states, *_values(among)}
+    old, value, out = (abbreviate(text, texts) for text in _values([op]))
+    text = f"{printable(op.key)} {op.op}" if any(it.key != op.key for it in among) else op.op
     if op.op == "cas":
-        text += f" {format_value(op.old)} -> {format_value(op.value)}"
+        text += f" {old} -> {value}"
     elif op.value is not None:
-        text += f" {format_value(op.value)}"
+        text += f" {value}"
     if op.unknown:
         return f"{text}: unknown"
-    if op.out is not None or op.op in ("get", "dequeue"):
-        text += f": {format_value(op.out)}"
-    return text
+    return f"{text}: {out}" if op.out is not None or op.op in ("get", "dequeue") else text
 
 
-def format_value(value: Any) -> str:
-    """A value as JSON; null is "absent", and long values are shortened in the middle."""
-    return "absent" if value is None else _shorten(msgspec.json.encode(value).decode())
+def _values(ops: Collection[Operation]) -> list[str]:
+    return [
+        "absent" if value is None else as_text(value)
+        for op in ops
+        for value in (op.old, op.value, op.out)
+    ]
 
 
-def _shorten(text: str) -> str:
-    return (
-        text
-        if len(text) <= MAX_VALUE_CHARACTERS
-        else f"{text[: MAX_VALUE_CHARACTERS // 2]}...{text[-MAX_VALUE_CHARACTERS // 4 :]}"
-    )
+def abbreviate(text: str, others: Collection[str]) -> str:
+    """A long text's ends, and the places where it first differs from each of the `others`.
 
-
-def violation(window: Window, model: Model, of: int) -> Violation:
-    """Describe a window that no order explains.
-
-    Args:
-        window: the operations.
-        model: the specification.
-        of: the number of operations on the same object.
+    >>> abbreviate("a" * 50 + "1" + "z" * 40, ["a" * 50 + "2" + "z" * 40])
+    'aaaaaaaaaaaaaaaaaaaaaaaa...aaaaaaaaaaaa1zzzzzzzzzzz...zzzzzzzzzzzz'
     """
-    order = sorted(range(len(window.ops)), key=lambda place: window.ops[place].call)
-    loose = frozenset(new for new, place in enumerate(order) if place in window.loose)
-    ops = tuple(window.ops[place] for place in order)
-    # A loosened operation keeps its position in the picture, unless it was before the cut.
-    told = Window(ops, loose if window.is_cut else frozenset(), window.is_cut)
-    stuck = WindowSearch(model, lambda: False).best_failed_start(told, None)
-    assert stuck is not None, "a window that has an explanation"
-    start, search, found = stuck
-    explained, simple_state, state = _replay(told, model, start, search, found)
-    return Violation(
-        key=", ".join(sorted({printable(op.key) for op in ops})),
-        operations=ops,
-        loose=told.loose,
-        impossible=ops[search.order.by_return[found.position]],
-        start=_shorten(model.shown(start)),
-        is_cut=window.is_cut,
-        explained=explained,
-        dead_ends=tuple(
-            Dead(ops[place], _reason(model, simple_state, search.ops[place], state))
-            for place in search.possible_next(found)
-        ),
-        of=of,
+    if len(text) <= MAX_VALUE_CHARACTERS:
+        return text
+    places = {len(commonprefix([text, other])) for other in others}  # noqa: RUF071 (not paths)
+    short, end = "", 0
+    for place in sorted({KEPT, len(text), *places}):
+        begin = place - KEPT if place - KEPT > end + len("...") else end
+        short += ("..." if begin > end else "") + text[begin : place + KEPT]
+        end = place + KEPT
+    return short
+
+
+def violation(ops: Sequence[Operation], model: Model, search: LinearizationSearch) -> Violation:
+    """Describe the response that `search` through the `ops` of one object cannot explain."""
+    order, stuck = search.longest_order(), search.order.by_return[search.position]
+    # Simplified operations are the last resort, because they may have lost their values.
+    for version in [model.canonical(op) for op in ops], search.ops:
+        states = [model.initial()]
+        for place in order:
+            if states[-1] is not IMPOSSIBLE:
+                states.append(model.step(states[-1], version[place]))
+        if states[-1] is not IMPOSSIBLE:
+            break
+    causes = Causes(model, [version[place] for place in order], states, version[stuck])
+    shown = sorted(causes.shown)
+    part = sorted((ops[stuck], *(ops[order[at]] for at in shown)), key=lambda op: op.call)
+    first = shown[0] if shown else 0
+    named = [model.shown(states[at]) for at in (first, *(at + 1 for at in shown), -1)]
+    texts = {*named, *_values(part)}
+    start, *after, final = (abbreviate(text, texts) for text in named)
+    omitted = tuple(
+        bisect_left(causes.changes, at) - bisect_left(causes.changes, before + 1)
+        for before, at in pairwise([-1, *shown])
     )
-
-
-def _replay(
-    window: Window, model: Model, start: Any, search: LinearizationSearch, found: SearchResult
-) -> tuple[tuple[Step, ...], Any, Any]:
-    """The steps of an explanation, with the state after each, as searched and as written."""
-    simple = state = start
-    steps: list[Step] = []
-    for place in found.linearized:
-        simple = model.step(simple, search.ops[place])
-        state = model.step(state, window.ops[place])
-        # The start state is the simplified one of the search, so a read of it may look different.
-        state = simple if state is IMPOSSIBLE else state
-        steps.append(Step(window.ops[place], _shorten(model.shown(state))))
-    return tuple(steps), simple, state
-
-
-def _reason(model: Model, simple_state: Any, simple: Operation, state: Any) -> str:
-    if model.step(simple_state, simple) is IMPOSSIBLE:
-        return f"not possible where the state is {_shorten(model.shown(state))}"
-    return "possible, but no order continues from there"
+    reason = f"not possible where the state is {final}"
+    if model.step(states[-1], version[stuck]) is not IMPOSSIBLE:  # the search was cut short
+        reason = "possible, but no order continues from there"
+    findings = [(ops[order[at]], text) for at, text in causes.findings.items()]
+    return Violation(
+        key=", ".join(sorted({printable(op.key) for op in part})),
+        operations=tuple(part),
+        loose=frozenset(place for place, op in enumerate(part) if op.unknown),
+        impossible=ops[stuck],
+        start=start,
+        is_cut=any(omitted[:1]),
+        explained=tuple(Step(ops[order[at]], it) for at, it in zip(shown, after, strict=True)),
+        dead_ends=(Dead(ops[stuck], reason),),
+        of=len(ops),
+        omitted=omitted,
+        findings=tuple(
+            Finding(op, text.format(f"client {op.client}'s `{label(op, part, named)}`"))
+            for op, text in findings
+        ),
+        labels=tuple(label(op, part, named) for op in part),
+    )

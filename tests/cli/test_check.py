@@ -44,7 +44,7 @@ def test_a_violation_is_code_one_and_is_shown(
     assert main.run(["check", saved(file, STALE), "--picture", str(picture)]) == 1
     out = capsys.readouterr().out
     assert "not linearizable" in out
-    assert 'get: "1"    not possible where the state is "2"' in out
+    assert 'get: "1"  not possible where the state is "2"' in out
     assert picture.read_text().startswith("<svg")
 
 
@@ -81,6 +81,26 @@ def test_bad_input_is_code_three_and_names_the_line(
     captured = capsys.readouterr()
     assert captured.out == ""
     assert captured.err == f"raycons: {file}: line 3: no 'op'\n"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "{:index 0, :time 10, :type :invoke, :process 0, :f :write, :value 1}\n",
+        "[#jepsen.history.Op{:index 0, :time 10, :type :invoke, :process 0, :f :read}]",
+        '{"process": 0, "type": "invoke", "f": "read", "value": null, "time": 10}\n',
+        '[\n{"process": "nemesis", "type": "info", "f": "start", "time": 10}\n]',
+        "INFO  jepsen.util - 0\t:invoke\t:read\tnil\n",
+    ],
+)
+def test_a_jepsen_history_is_refused_with_the_fields_to_convert(
+    text: str, file: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file.write_text(text)
+    assert main.run(["check", str(file)]) == 3
+    error = capsys.readouterr().err
+    assert "Jepsen" in error
+    assert "'process' becomes 'client'; 'f' becomes 'op'" in error
 
 
 def test_a_missing_file_is_code_three(file: Path, capsys: pytest.CaptureFixture[str]) -> None:

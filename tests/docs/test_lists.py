@@ -181,8 +181,8 @@ def test_the_dependencies_are_listed() -> None:
 
 def test_the_models_of_the_checker_are_listed() -> None:
     compare(
-        "the models in docs/reference/histories.md",
-        names(read("docs/reference/histories.md"), "model"),
+        "the models in docs/guides/histories.md",
+        names(read("docs/guides/histories.md"), "model"),
         BUILT_IN,
     )
 

@@ -131,19 +131,14 @@ def test_names_of_clients_and_the_time_of_day_do_not_matter(
 @settings(max_examples=200)
 @given(random_histories(most=7))
 @pytest.mark.slow
-def test_what_is_shown_is_a_violation_by_itself(ops: list[Operation]) -> None:
+def test_what_is_shown_is_in_a_possible_order(ops: list[Operation]) -> None:
     shown = check(ops).violation
     if shown is None:
         return
-    part = [
-        msgspec.structs.replace(one, returned=None, out=None) if place in shown.loose else one
-        for place, one in enumerate(shown.operations)
-    ]
-    assert not is_linearizable(part, KeyValue())
     assert shown.impossible in shown.operations
     explained = [step.op for step in shown.explained]
     assert respects_time(explained)
-    assert is_legal(explained, KeyValue())
+    assert any(shown.omitted) or is_legal(explained, KeyValue())
     assert shown.impossible in [dead.op for dead in shown.dead_ends]
 
 

@@ -22,7 +22,6 @@ def cut_everywhere(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def interrupt_at_every_point(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(checker, "MAX_STEPS_WITHOUT_PROGRESS", -1)
-    patch.setattr(checker, "SMALL", 0)
     patch.setattr(window, "CUT_SIZES", tuple(range(1, 12)))
 
 

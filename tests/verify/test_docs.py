@@ -1,4 +1,4 @@
-"""Every Python block of the pages on histories is run, as a reader would run it."""
+"""Every Python block of the page on histories is run, as a reader would run it."""
 
 import json
 import os
@@ -14,7 +14,7 @@ from raycons.verify.explanation import explain
 from tests.docs.pages import read
 from tests.verify.histories import op
 
-PAGE = read("docs/guides/histories.md") + read("docs/reference/histories.md")
+PAGE = read("docs/guides/histories.md")
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 BLOCKS = [(language, content) for language, content in BLOCK.findall(PAGE)]
 PROGRAMS = [content for language, content in BLOCKS if language == "python"]

@@ -77,10 +77,10 @@ def command(
 ) -> None:
     """Check whether a recorded history is linearizable.
 
-    HISTORY contains one JSON object per line (see docs/reference/histories.md). Use "-" for stdin.
+    HISTORY contains one JSON object per line (see docs/guides/histories.md). Use "-" for stdin.
 
-    The exit code is 0 if it is linearizable; 1 if it is not, in which case a minimal violation is
-    printed; 2 if the check timed out; and 3 if the history is empty, a line is invalid, or the
+    The exit code is 0 if it is linearizable; 1 if it is not, in which case the violation is
+    explained; 2 if the check timed out; and 3 if the history is empty, a line is invalid, or the
     model raised an exception.
     """
     if picture is not None:
@@ -185,5 +185,6 @@ def _violation(verdict: Verdict) -> dict[str, Any] | None:
         "begins_later": shown.is_cut,
         "explained": [{"operation": one.op, "state": one.state} for one in shown.explained],
         "dead_ends": [{"operation": one.op, "reason": one.reason} for one in shown.dead_ends],
+        "findings": [{"operation": one.op, "text": one.text} for one in shown.findings],
         "story": explain(shown),
     }

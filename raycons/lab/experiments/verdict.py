@@ -1,15 +1,16 @@
 """Decides whether an experiment has shown something that consensus must prevent."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from raycons import verify
 from raycons.lab.experiments.calls import Call, history_of
 from raycons.lab.experiments.contract import SafetyViolation
 from raycons.lab.experiments.zones import find_conflict
-from raycons.verify.explanation import explain
+from raycons.verify.explanation import explain, headline, timeline
 
 NOT_LINEARIZABLE = "The clients' history is not linearizable."
+UNIQUE_VALUES = "No other operation writes these values."
 INCONCLUSIVE = "inconclusive"  # in place of an invariant
 
 
@@ -56,7 +57,13 @@ def judge(
         seen = "" if anomaly is None else f" {NOT_LINEARIZABLE}"
         return Verdict(violations[0].invariant, anomaly is None, violations[0].explanation + seen)
     if anomaly is not None:
-        return Verdict("linearizability", False, "\n".join([NOT_LINEARIZABLE, *explain(anomaly)]))
+        lines = explain(anomaly)
+        if has_only_puts:  # the checker saw only the suspects, so its states may never have held
+            count = sum(each.key == anomaly.impossible.key for each in operations)
+            ops = tuple(sorted(suspects, key=lambda each: each.call))
+            anomaly = replace(anomaly, operations=ops, labels=(), of=count)
+            lines = [headline(anomaly), "", *timeline(anomaly), "", UNIQUE_VALUES]
+        return Verdict("linearizability", False, "\n".join([NOT_LINEARIZABLE, *lines]))
     if any(call.ok and call.op in ("get", "cas") for call in calls):
         return Verdict(
             None, True, f"The history of {len(operations):,} operations is linearizable."

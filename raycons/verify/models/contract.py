@@ -10,6 +10,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, ClassVar, Final
 
+import msgspec
+
 from raycons.verify.history import Operation
 
 
@@ -76,6 +78,10 @@ class Model(ABC):
         """
         return False
 
+    def canonical(self, op: Operation) -> Operation:
+        """Return `op` with its values in the form that `step` compares, without losing any."""
+        return op
+
     def simplified(self, ops: Sequence[Operation]) -> Sequence[Operation]:
         """Replace each operation of a partition with one that makes the search easier.
 
@@ -105,11 +111,21 @@ class Model(ABC):
     def states(self, ops: Sequence[Operation]) -> Collection[Any] | None:
         """Return states such that, for these `ops`, every possible state behaves like one of them.
 
-        Return None if they are unknown. With such a set, the checker can find and show a violation
-        in a long history without the operations that came long before it.
+        Return None if they are unknown. With such a set, the checker can find a violation in a long
+        history without trying every order of the operations that came long before it.
         """
         return None
 
     def shown(self, state: Any) -> str:
         """Format a state for display."""
-        return repr(state)
+        # JSON makes a container easy to compare with a response.
+        is_container = type(state) in (str, list, tuple, dict, set, frozenset)
+        return as_text(state) if is_container else repr(state)
+
+
+def as_text(value: Any) -> str:
+    """A value as JSON with sorted keys, or else its `repr`."""
+    try:
+        return msgspec.json.encode(value, order="sorted").decode()
+    except TypeError, ValueError:
+        return repr(value)

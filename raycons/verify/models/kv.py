@@ -51,6 +51,11 @@ class KeyValue(Model):
         """Whether it is a get, or failed."""
         return op.op == "get" or (op.out is False and op.op in ("cas", "delete"))
 
+    def canonical(self, op: Operation) -> Operation:
+        """Make its values hashable."""
+        out = freeze(op.out) if op.op == "get" else op.out
+        return msgspec.structs.replace(op, value=freeze(op.value), old=freeze(op.old), out=out)
+
     def simplified(self, ops: Sequence[Operation]) -> Sequence[Operation]:
         """Make values hashable, and replace all values that no operation observes by one.
 
@@ -62,12 +67,7 @@ class KeyValue(Model):
         string contains it. This check takes time. So with appends it only covers the operations
         with an unknown outcome, which cost the search the most.
         """
-        frozen = [
-            msgspec.structs.replace(
-                op, value=freeze(op.value), old=freeze(op.old), out=_frozen_answer(op)
-            )
-            for op in ops
-        ]
+        frozen = [self.canonical(op) for op in ops]
         asked = _observed_values(frozen)
         if any(op.op == "append" for op in frozen):
             return _without_unseen_parts(frozen, asked)
@@ -153,10 +153,6 @@ def _as_json(state: Any) -> str:
 def _observed_values(ops: Sequence[Operation]) -> set[Any]:
     asked = {op.out for op in ops if op.op == "get" and not op.unknown}
     return asked | {op.old for op in ops if op.op == "cas"} | {None}
-
-
-def _frozen_answer(op: Operation) -> Any:
-    return freeze(op.out) if op.op == "get" else op.out
 
 
 def _apply_cas(state: Any, op: Operation) -> Any:

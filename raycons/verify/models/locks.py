@@ -3,7 +3,7 @@
 from typing import Any, NamedTuple
 
 from raycons.verify.history import Operation
-from raycons.verify.models.contract import IMPOSSIBLE, Model
+from raycons.verify.models.contract import IMPOSSIBLE, Model, as_text
 
 
 class State(NamedTuple):
@@ -49,6 +49,13 @@ class _LockModel(Model):
     def only_reads(self, op: Operation) -> bool:
         """Whether the operation failed, and therefore changed nothing."""
         return op.out is False
+
+    def shown(self, state: State) -> str:
+        """The holders, and the highest token if there is one."""
+        text = f"shared by {', '.join(sorted(map(as_text, state.readers)))}"
+        if not state.readers:
+            text = "free" if state.writer is None else f"held by {as_text(state.writer)}"
+        return f"{text}, after token {state.token}" if state.token else text
 
 
 class FencedLock(_LockModel):

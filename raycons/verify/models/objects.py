@@ -3,7 +3,7 @@
 from typing import Any
 
 from raycons.verify.history import Operation
-from raycons.verify.models.contract import IMPOSSIBLE, Model
+from raycons.verify.models.contract import IMPOSSIBLE, Model, as_text
 
 
 class Queue(Model):
@@ -66,6 +66,10 @@ class Lock(Model):
     def only_reads(self, op: Operation) -> bool:
         """Whether the operation failed, and therefore changed nothing."""
         return op.out is False
+
+    def shown(self, state: Any) -> str:
+        """Its owner."""
+        return "free" if state is None else f"held by {as_text(state)}"
 
 
 class Counter(Model):

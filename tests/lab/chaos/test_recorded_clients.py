@@ -124,7 +124,7 @@ def test_what_is_lost_in_the_restart_fails_and_the_history_is_kept(tmp_path: Pat
     assert not told.proof.holds
     assert told.history is not None
     assert Path(told.history).read_bytes() == (tmp_path / "history.jsonl").read_bytes()
-    assert "nothing explains these" in told.proof.detail
+    assert "no order of its" in told.proof.detail
     assert f"raycons check {told.history}" in told.proof.detail
 
 

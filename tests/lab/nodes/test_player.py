@@ -2,6 +2,7 @@
 
 import json
 import re
+from itertools import pairwise
 
 import pytest
 
@@ -27,6 +28,10 @@ PLAY = """const root = document.querySelector(".raycons-steps");
 root.querySelector("select").value = 4;
 root.querySelector(".play").click();
 return new Promise((done) => setInterval(() => root.player.isPlaying || done(), 20))"""
+PRESS_RIGHT = """document.activeElement.dispatchEvent(
+  new KeyboardEvent("keydown", { key: "ArrowRight", bubbles: true }));"""
+EDGES = """return [...document.querySelectorAll("{}")]
+  .map((it) => it.getBoundingClientRect()).map((it) => [it.left, it.right])"""
 
 
 @pytest.fixture
@@ -73,6 +78,17 @@ def test_figure_8_fits_one_screen(browser, tmp_path):
     assert texts(browser, "tr") != table and not texts(browser, "mark")
     browser.press(".player", RIGHT)
     assert texts(browser, "tr") == table
+
+    browser.show_as(360, "dark")
+    browser.open(tmp_path / "found.html")
+    browser.run(PRESS_RIGHT * 3)  # without a click
+    assert positions(browser) == [3]
+    assert browser.run("return document.documentElement.scrollWidth") <= 360
+    numbers = browser.run(EDGES.format(".number"))
+    assert all(a[1] + 2 < b[0] for a, b in pairwise(numbers))
+    [pane], [name, *_] = browser.run(EDGES.format(".fields")), browser.run(EDGES.format("tbody th"))
+    changed, *_ = browser.run(EDGES.format(".changed"))
+    assert pane[0] <= name[0] < name[1] <= changed[0] + 1 < changed[1] <= pane[1] + 1
 
 
 def test_a_notebook_with_several_players_and_without_scripts(browser, tmp_path):

@@ -67,7 +67,8 @@ class History:
             return []
         read, seen = violation.impossible.client, _WRITTEN.findall(violation.impossible.out or "")
         shown = [request.id for request in self.requests.values() if request.value in seen]
-        involved = {op.client for op in violation.operations} - {read, *shown}
+        causes = [finding.op for finding in violation.findings] or violation.operations
+        involved = {op.client for op in causes} - {read, *shown}
         others = [number for number in self.replies if number in involved]
         earlier = [number for number in others if self._returned[number] < self._called[read]]
         return [*(earlier[-1:] or others[-1:] or shown), read]
