@@ -88,11 +88,11 @@ def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
     from raycons.lab.bench.suite.plan import durations_s
     from raycons.lab.bench.suite.resuming import reuse_note
     from raycons.lab.bench.suite.runner import begin_suite, missing_rounds
-    from raycons.lab.grids.experiments import simulate_rounds
+    from raycons.lab.grids.workers import simulate_rounds
     from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
 
     if plan.hosts > 1 and plan.is_simulated:
-        raise BadArgument(f"hosts={plan.hosts}: a simulated grid runs in one process")
+        raise BadArgument(f"hosts={plan.hosts}: a simulated grid has no hosts")
     if plan.hosts > 1 and not has_chosen_ray():
         raise BadArgument(
             f"hosts={plan.hosts} needs a Ray cluster: pass --ray, or use `raycons bench submit`"

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal, Self, cast
 
 from raycons.charts.events import Kind
 from raycons.config import RaftSettings, Roles
-from raycons.consensus.quorum import QuorumSystem
+from raycons.consensus.quorum import QuorumSystem, ReplicaId
 from raycons.errors import BadArgument, Unavailable, Unsupported
 from raycons.features.api.quorums import parse_quorums
 from raycons.lab.experiments import saved
@@ -34,7 +34,8 @@ from raycons.lab.experiments.verdict import Verdict
 from raycons.lab.experiments.workload import Workload
 from raycons.lab.nodes.inspection import mentions, names_class, real_clock_remarks, refers_to
 from raycons.lab.nodes.node import Node
-from raycons.lab.variants.links import RoundTrips, table_size
+from raycons.lab.variants.links import RoundTrips, Table, table_size
+from raycons.lab.variants.places import REMOTE, parse_locations, parse_members
 from raycons.lab.variants.rules import Rules
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.util.numeric import whole_number
@@ -46,6 +47,7 @@ if TYPE_CHECKING:
 
 START_S = 30.0  # for the first election, in addition to
 START_TIMEOUTS = 20  # this many election timeouts
+PLACEMENT_ATTEMPTS = 3  # for the leader of a `Node`
 ELECTING = frozenset({"follower", "candidate"})
 
 
@@ -72,17 +74,22 @@ class Experiment(ObservedCluster):
         backend: "simulated" runs in virtual time and does not need Ray. "ray" spreads actors over
             the nodes of the running Ray cluster, or starts a local one.
         hosts: on Ray, how many eligible nodes to wait for. Spot nodes are not eligible.
-        replicas: the number of members; by default 3, or as many as `quorums` or `rtt_ms` has.
+        replicas: the number of members; by default 3, or that of `members`, `quorums` or `rtt_ms`.
         roles: separate roles of MultiPaxos: `Roles`, or the numbers of proposers, acceptors,
             replicas and optionally proxies, such as "2,5,2,0".
         quorums: for MultiPaxos and CASPaxos, a quorum system such as `raycons.Flexible`, or text
             such as "prepare=4,accept=2" or "grid=2x3".
         rtt_ms: the round-trip time that is added between members: a number, or a matrix with a row
-            and a column for each member. A DataFrame or a nested dictionary is aligned by its
-            labels, and a triangle is mirrored.
+            and a column for each place. A DataFrame or a nested dictionary is aligned by its
+            labels, and a triangle is mirrored. A list of pairs has two places and a time per row.
+        members: the place of each member, by its label in `rtt_ms`. A place can repeat. By default,
+            each place has one member.
+        leader: the member that leads at time 0. A `Node` chooses its own leader, which then swaps
+            places with that member.
         jitter_ms: each message between members takes up to this much longer, uniformly at random.
         sync_ms: the duration of each simulated sync. On Ray, it is added to the real duration.
-        election_timeout_ms: followers wait between this time and twice as long; by default 200.
+        election_timeout_ms: followers wait between this time and twice as long; by default 200,
+            or with `members` at least three times the longest round trip.
         heartbeat_ms: the time between heartbeats; by default 30% of the election timeout.
         raft: the other settings of Raft and MultiPaxos: `RaftSettings`, or a dictionary of them.
         pre_vote: if False, elections work as in the papers: a candidate skips the pre-vote, and
@@ -95,6 +102,8 @@ class Experiment(ObservedCluster):
             They reach every member without added delay, but a reply from another member than the
             one that was asked takes the delay between the two. With a list of members instead,
             each client shares the delays and partitions of one of them.
+        locations: the places over which the clients are spread: "all", a list, or a dictionary
+            with weights. A place needs no member. By default, the weights count the clients.
         connections: how many connections the clients share; by default, each has its own. A shared
             connection batches their requests.
         rate: the operations per second of all clients together. They start on schedule, and their
@@ -126,6 +135,8 @@ class Experiment(ObservedCluster):
         roles: Roles | str | Sequence[int] | None = None,
         quorums: QuorumSystem | str | None = None,
         rtt_ms: RoundTrips = 0,
+        members: Iterable[str] | None = None,
+        leader: Member | None = None,
         jitter_ms: float = 0,
         sync_ms: float | None = None,
         election_timeout_ms: float | None = None,
@@ -135,6 +146,7 @@ class Experiment(ObservedCluster):
         state_machine: object = None,
         calls: DrawCall | None = None,
         clients: int | Iterable[Member] | None = None,
+        locations: Member | Iterable[Member] | Mapping[Any, float] | None = None,
         connections: int | None = None,
         rate: float | None = None,
         keys: int | None = None,
@@ -145,8 +157,10 @@ class Experiment(ObservedCluster):
         seed: int = 0,
     ) -> None:
         roles = None if roles is None else parse_roles(roles)
+        members = None if members is None else parse_members(members)
         if isinstance(quorums, str):
-            quorums = parse_quorums(quorums, whole_number(replicas) or table_size(rtt_ms), roles)
+            size = len(members) if members else table_size(rtt_ms)
+            quorums = parse_quorums(quorums, whole_number(replicas) or size, roles)
         cluster: dict[str, Any] = {
             "replicas": replicas,
             "roles": roles,
@@ -173,8 +187,12 @@ class Experiment(ObservedCluster):
             "state_machine": state_machine,
             "calls": calls,
         }
-        spec = experiment_spec(protocol, **cluster, state_machine=state_machine is not None)
-        self._workload = workload = experiment_workload(spec, **load)
+        has_object = state_machine is not None
+        spec = experiment_spec(protocol, **cluster, members=members, state_machine=has_object)
+        located = parse_locations(locations)
+        self._workload = workload = experiment_workload(spec, **load, locations=located)
+        leader_id = None if leader is None else spec.places.leader(leader, _possible_leaders(spec))
+        self._moved = {id: id for id in spec.duties}  # whose place each member has taken
         self._prepare(workload)
         if backend not in ("simulated", "ray"):
             raise BadArgument(f'backend={backend!r}: expected "simulated" or "ray"')
@@ -183,6 +201,12 @@ class Experiment(ObservedCluster):
         arguments |= {"replicas": None if roles else len(spec.duties), "rtt_ms": _round_trips(spec)}
         arguments["clients"] = workload.clients if clients is None else load["clients"]
         arguments["roles"] = spec.settings.roles  # `quorums` may have set the number of acceptors
+        if members:
+            arguments |= {"members": [*spec.labels.values()], "rtt_ms": _labeled(rtt_ms)}
+        if leader_id:
+            arguments["leader"] = leader_id
+        if weights := spec.places.weights(located):
+            arguments["locations"] = {spec.places.name(id): it for id, it in weights.items()}
         if isinstance(workload, ObjectWorkload):
             arguments |= {"state_machine": workload.install.info.name, "read_share": None}
         started: Backend
@@ -195,15 +219,17 @@ class Experiment(ObservedCluster):
             started = (RayNodes if spec.node else RayBackend)(spec, workload, hosts)
             weakref.finalize(self, started.close_soon).atexit = False
         super().__init__(spec, started)
+        names = [spec.places.name(home) if home else None for home in workload.homes]
+        if is_list(clients):  # a member keeps the name by which it was given
+            given = zip(load["clients"], workload.homes, strict=True)
+            names = [
+                spec.places.name(home) if home >= REMOTE else member_name(it, {})
+                for it, home in given
+            ]
         self._setup = saved.Setup(
             saved.plain(arguments),
-            [member_name(each, {}) for each in load["clients"]]
-            if is_list(clients)
-            else [None] * workload.clients,
-            [
-                {member_label(a): s for (a, b), s in spec.delays_s.items() if b == home}
-                for home in workload.locations
-            ],
+            [*names],
+            self._client_distances_s(),
             spec.expected_s,
             started.now,
             [],
@@ -212,6 +238,8 @@ class Experiment(ObservedCluster):
             self._setup.node_remarks = real_clock_remarks(spec.node) * (backend == "simulated")
         try:
             self._wait_until_serving()
+            if leader_id:
+                self._start_with_leader(leader_id)
             # Time 0 lies after the initial election. Without clients, its losers may not know yet.
             self._run(1e-6 if workload.clients else 0.01 + spec.expected_s / 2)
             if spec.node and not workload.clients:
@@ -227,6 +255,49 @@ class Experiment(ObservedCluster):
     def _prepare(self, workload: Workload) -> None:
         """Adjust the clients before they start."""
         workload.is_warming_up = True
+
+    def _client_distances_s(self) -> list[dict[str, float]]:
+        ids = {old: id for id, old in self._moved.items()}
+        by_home = {
+            home: {
+                member_label(a): s
+                for (a, b), s in self._distances_s.items()
+                if b == ids.get(home, home) and a < REMOTE
+            }
+            for home in {*self._workload.homes}
+        }
+        return [by_home[home] for home in self._workload.homes]
+
+    def _start_with_leader(self, wanted: ReplicaId) -> None:
+        """Let a member lead, or move the leader of a `Node` to its place. Raises Unavailable."""
+        for _ in range(PLACEMENT_ATTEMPTS):
+            self._run(START_S, lambda: self._backend.leadership().leader != 0)
+            leader = self._moved.get(self._backend.leadership().leader, wanted)
+            if self._spec.node is None:
+                self.transfer(wanted)
+            elif leader != wanted:
+                self._swap_places(leader, wanted)
+            # A leader that is too far from a quorum steps down within this time.
+            self._run(2 * self._spec.settings.raft.election_timeout_s + 2 * self._spec.expected_s)
+            if self._moved.get(self._backend.leadership().leader) == wanted:
+                self._faults.clear()
+                self._setup.distances_s = self._client_distances_s()
+                return
+        raise Unavailable.timed_out(
+            f"leader={wanted}: no leader stayed in its place; lengthen the election timeout"
+        )
+
+    def _swap_places(self, one: ReplicaId, other: ReplicaId) -> None:
+        """Swap the members of a `Node` that are in these two members' initial places."""
+        swapped, labels = {one: other, other: one}, self._spec.labels
+        self._moved = {id: swapped.get(old, old) for id, old in self._moved.items()}
+        self._labels = {id: labels[old] for id, old in self._moved.items() if old in labels}
+        ids = {old: id for id, old in self._moved.items()}
+        delays_s = self._spec.delays_s.items()
+        self._distances_s = {(ids.get(a, a), ids.get(b, b)): s for (a, b), s in delays_s}
+        homes = [ids.get(home, home) for home in self._workload.locations]
+        cast(NodeBackend, self._backend).move_clients(homes)
+        self._send_links()
 
     @property
     def nodes(self) -> dict[str, Any]:
@@ -333,6 +404,21 @@ def load_experiment(file: Path) -> Experiment:
     experiment = Experiment.__new__(Experiment)
     experiment._restore(saved.decode(content, str(file)))
     return experiment
+
+
+def _possible_leaders(spec: ExperimentSpec) -> range:
+    """Proposers have the first ids. Raises BadArgument for a `Node` without a leader."""
+    if spec.node and not spec.has_leader:
+        raise BadArgument(f'leader=: {spec.name} never calls announce("leader", term)')
+    count = spec.settings.roles.proposers if spec.settings.roles else len(spec.duties)
+    return range(1, count + 1) if spec.has_leader else range(0)
+
+
+def _labeled(rtt_ms: RoundTrips) -> RoundTrips:
+    """A table with labels as a nested dictionary."""
+    table = Table.read(rtt_ms)
+    labels = table.labels.items()
+    return {a: {b: table.rows[i - 1][j - 1] for j, b in labels} for i, a in labels}
 
 
 def _round_trips(spec: ExperimentSpec) -> RoundTrips:

@@ -19,6 +19,7 @@ from raycons.lab.experiments.ray_clients import StoreConnection
 from raycons.lab.experiments.ray_member import RayMember
 from raycons.lab.experiments.spec import ExperimentSpec
 from raycons.lab.experiments.workload import Connection, Workload
+from raycons.lab.variants.places import nearest_member
 from raycons.lab.variants.runner import with_runner
 from raycons.runtime.client.background import background
 from raycons.runtime.client.shell import AsyncClient
@@ -77,7 +78,7 @@ class RayBackend(RayBase):
             locator.find_addresses,
             home=local_host(),
         )
-        client.routing.nearest = home
+        client.routing.nearest = nearest_member(home, self._spec.delays_s)
         self._resources.callback(client.drop)
         return client
 

@@ -32,6 +32,7 @@ from raycons.lab.experiments.terms import BallotText, term_value
 from raycons.lab.experiments.verdict import Verdict, judge
 from raycons.lab.nodes.agreement import rival_leader_remarks
 from raycons.lab.variants.links import check_milliseconds
+from raycons.lab.variants.places import share_connections
 from raycons.lab.variants.runner import MessageCounts
 from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.member.monitoring.message_text import format_term
@@ -85,7 +86,8 @@ class ObservedCluster(ScriptedCluster):
         columns |= {"ok": bool, "error": object, "location": object}
         listed = self._listed_calls(self._backend.now)
         table = _frame((row for row, _ in listed), columns)
-        table["connection"] = table.client % (self._setup.arguments["connections"] or 1)
+        shared = share_connections(self._setup.locations, self._setup.arguments["connections"])
+        table["connection"] = table.client.map(dict(enumerate(shared))).astype(int)
         if not self._has_object:
             return table
         methods = ((call.key, call.answer) for _, call in listed)

@@ -45,7 +45,7 @@ class Setup(msgspec.Struct):
 
     arguments: dict[str, Any]  # as plain values
     locations: list[str | None]  # of each client
-    distances_s: list[dict[str, float]]  # to each connection, from the members that are far
+    distances_s: list[dict[str, float]]  # to each client or connection, from the far members
     expected_s: float  # an upper estimate of a write's latency
     start_s: float  # on the back end's clock, as are all times of a record
     sent_before: list[tuple[tuple[ReplicaId, ReplicaId, str], int]]

@@ -41,6 +41,7 @@ from raycons.lab.simulation.processes.clients import ClientProcess
 from raycons.lab.simulation.processes.member_process import GROUP, MemberProcess
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.tracing import GroupTracer
+from raycons.lab.variants.places import nearest_member
 from raycons.lab.variants.runner import count_message
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.cluster.settings import ClusterSettings
@@ -292,14 +293,14 @@ class _Client(ClientProcess):
     def __init__(self, number: int, home: ReplicaId, backend: SimulatedBackend) -> None:
         address = client_address(number)
         super().__init__(address, backend.world, backend.network, backend.scenario, backend.members)
-        self._home = home
+        self._nearest = nearest_member(home, backend.spec.delays_s)
         self._is_shared = len(backend._workload.locations) < backend._workload.clients
 
     def start(self) -> None:
         super().start()
         if self.scenario.protocol != "caspaxos":
-            self.core.routing.nearest = self._home  # for reads from followers
-        elif self._home:
+            self.core.routing.nearest = self._nearest  # for reads from followers
+        elif self._nearest:
             # A real client dials all members of a running cluster at once, so the nearest greets it
             # first. The network's random delay before each connection would hide the distances.
             for pair in combinations(sorted([self.id, *self._listed]), 2):

@@ -1,8 +1,9 @@
 """Checks the arguments of an experiment."""
 
+import math
 import re
 import warnings
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -23,10 +24,18 @@ from raycons.lab.variants.links import (
     Link,
     Links,
     RoundTrips,
+    Table,
     check_milliseconds,
-    one_way_delays,
-    table_labels,
+    matching_labels,
     table_size,
+)
+from raycons.lab.variants.places import (
+    REMOTE,
+    Locations,
+    Places,
+    connections_for,
+    place_members,
+    take_turns,
 )
 from raycons.lab.variants.replicas import replica_factory
 from raycons.lab.variants.rules import Rules, check_variant
@@ -36,6 +45,8 @@ from raycons.runtime.member.protocols import MakeReplica
 from raycons.util.numeric import real_number, whole_number
 
 MAX_RATE = 1_000_000
+MAX_DEFAULT_CLIENTS = 64  # with weights
+TIMEOUT_ROUND_TRIPS = 3
 ROLE_ORDER = ("proposers", "acceptors", "replicas", "proxies")
 
 
@@ -45,13 +56,22 @@ class ExperimentSpec(NamedTuple):
     name: str  # of the protocol or variant
     settings: ClusterSettings
     make_replica: MakeReplica | None  # None: the protocol is unchanged
-    delays_s: dict[Link, float]
+    places: Places
     uniform_delay_s: float | None  # of every link; None: the round trips are a table
-    labels: dict[ReplicaId, str]  # from that table
     jitter_s: float
     sync_s: float | None  # None: as the disk has it
     has_leader: bool
     node: type[Node] | None = None  # a user's own protocol, for which `settings` only has the size
+
+    @property
+    def delays_s(self) -> dict[Link, float]:
+        """The delay of each slow link."""
+        return self.places.delays_s
+
+    @property
+    def labels(self) -> dict[ReplicaId, str]:
+        """The place of each member, if the round trips have labels."""
+        return {id: label for id, label in self.places.labels.items() if id < REMOTE}
 
     @property
     def links(self) -> Links:
@@ -74,6 +94,7 @@ def experiment_spec(
     protocol: str | type[Rules] | type[Node],
     *,
     rtt_ms: RoundTrips = 0,
+    members: Sequence[str] | None = None,
     jitter_ms: float = 0,
     sync_ms: float | None = None,
     pre_vote: bool = True,
@@ -83,6 +104,7 @@ def experiment_spec(
     **shape: Any,
 ) -> ExperimentSpec:
     """The cluster for these arguments; `shape` has those of `start`. Raises BadArgument."""
+    size = len(members) if members else table_size(rtt_ms)
     if is_node_class(protocol):
         if shape.pop("state_machine", False):
             raise BadArgument(
@@ -93,17 +115,17 @@ def experiment_spec(
         unused = {"election_timeout_ms": election_timeout_ms, "heartbeat_ms": heartbeat_ms}
         _refuse_for(protocol, **unused, **shape, raft=raft, pre_vote=None if pre_vote else False)
         check_class(protocol)
-        replicas = (table_size(rtt_ms) or protocol.replicas) if replicas is None else replicas
-        spec = experiment_spec(
-            "raft", replicas=replicas, rtt_ms=rtt_ms, jitter_ms=jitter_ms, sync_ms=sync_ms
-        )
+        replicas = (size or protocol.replicas) if replicas is None else replicas
+        network: dict[str, Any] = {"rtt_ms": rtt_ms, "members": members, "jitter_ms": jitter_ms}
+        spec = experiment_spec("raft", replicas=replicas, sync_ms=sync_ms, **network)
         return spec._replace(name=protocol.__name__, node=protocol, has_leader=announces(protocol))
     variant = None if isinstance(protocol, str) else check_variant(protocol)
     shape["protocol"] = protocol if variant is None else variant.protocol
     if pre_vote not in (True, False):
         raise BadArgument(f"pre_vote={pre_vote!r}: expected True or False")
+    if members and election_timeout_ms is None and shape["protocol"] in WITH_A_LOG:
+        election_timeout_ms = wide_area_timeout_ms(raft, rtt_ms)
     timing = raft_timing(raft, election_timeout_ms, heartbeat_ms)
-    size = table_size(rtt_ms)
     if all(shape.get(name) is None for name in ("replicas", "roles", "quorums")):
         shape["replicas"] = size
     with warnings.catch_warnings():
@@ -118,9 +140,8 @@ def experiment_spec(
         settings.protocol if variant is None else variant.__name__,
         settings,
         replica_factory(variant, settings, pre_vote=bool(pre_vote)),
-        one_way_delays(rtt_ms, settings.size),
+        place_members(rtt_ms, settings.size, members),
         check_milliseconds("rtt_ms", rtt_ms) / 2e3 if size is None else None,
-        table_labels(rtt_ms),
         check_milliseconds("jitter_ms", jitter_ms) / 1e3,
         None if sync_ms is None else check_milliseconds("sync_ms", sync_ms) / 1e3,
         settings.protocol in WITH_A_LOG,
@@ -140,6 +161,7 @@ def experiment_workload(
     spec: ExperimentSpec,
     *,
     clients: object,
+    locations: Locations = (),
     connections: object,
     rate: object,
     keys: object,
@@ -152,13 +174,10 @@ def experiment_workload(
     calls: DrawCall | None = None,
 ) -> Workload:
     """The clients for these arguments. Raises BadArgument."""
-    homes = _homes(spec, 1 if clients is None else clients)
-    count = len(homes) if connections is None else check_count("connections", connections, 1)
-    if any(home != homes[client % count] for client, home in enumerate(homes)):
-        raise BadArgument(
-            f"connections={count}: clients take the connections in turn, and those in different "
-            "locations cannot share one"
-        )
+    weights = spec.places.weights(locations)
+    homes = _spread(weights, clients) if weights else _homes(spec.places, clients)
+    count = None if connections is None else check_count("connections", connections, 1)
+    count = connections_for(len(weights), len(homes), count) if weights else count
     per_second = real_number(rate)
     if rate is not None and not (per_second and 0 < per_second <= MAX_RATE and homes):
         raise BadArgument(
@@ -197,7 +216,8 @@ def experiment_workload(
         check_seconds("client_timeout", client_timeout),
         check_share("read_share", read_share),
         read_level,
-        locations=homes[:count],
+        homes=homes,
+        connections=count,
         rate=per_second,
         keys=None if keys is None else check_count("keys", keys, 1),
         conflicts=None if conflicts is None else check_share("conflicts", conflicts),
@@ -224,18 +244,31 @@ def _check_calls(
     return calls
 
 
-def _homes(spec: ExperimentSpec, clients: object) -> list[ReplicaId]:
-    """The member next to each client, or 0."""
+def _homes(places: Places, clients: object) -> list[ReplicaId]:
+    """The home of each client, or 0."""
     if not isinstance(clients, list):
-        return [0] * check_count("clients", clients)
-    ids = {member_label(id): id for id in spec.duties}
-    homes = [ids.get(member_name(each, spec.labels), 0) for each in clients]
-    if not all(homes):
+        return [0] * check_count("clients", 1 if clients is None else clients)
+    found = [places.find(each) for each in clients]
+    if not all(found):
+        names = dict.fromkeys(
+            [*map(member_label, range(1, places.size + 1)), *places.labels.values()]
+        )
         raise BadArgument(
             f"clients={clients!r}: expected a number, or a list of members such as "
-            f"{', '.join([*ids, *spec.labels.values()])}"
+            f"{', '.join(names)}"
         )
-    return homes
+    return [ids[0] for ids in found]
+
+
+def _spread(weights: Mapping[ReplicaId, float], clients: object) -> list[ReplicaId]:
+    """The same for `locations`. By default, small whole weights are the numbers of clients."""
+    homes, shares = [*weights], [*weights.values()]
+    if clients is None:
+        is_count = sum(shares) <= MAX_DEFAULT_CLIENTS and all(it % 1 == 0 for it in shares)
+        clients = round(sum(shares)) if is_count else max(MAX_DEFAULT_CLIENTS, len(homes))
+    elif isinstance(clients, list):
+        raise BadArgument("locations= and a list of clients= both place the clients: pass only one")
+    return [homes[turn] for turn in take_turns(shares, check_count("clients", clients))]
 
 
 def member_name(member: object, labels: Mapping[ReplicaId, str]) -> str:
@@ -244,7 +277,7 @@ def member_name(member: object, labels: Mapping[ReplicaId, str]) -> str:
     >>> [member_name(each, {2: "tokyo"}) for each in (1, "tokyo", "m3")]
     ['m1', 'm2', 'm3']
     """
-    labeled = [id for id, label in labels.items() if label == str(member)]
+    labeled = matching_labels(member, labels)
     is_label = len(labeled) == 1 and not re.fullmatch(r"m\d+", str(member))
     number = labeled[0] if is_label else whole_number(member)
     return str(member) if number is None else member_label(number)
@@ -290,6 +323,18 @@ def raft_timing(
         heartbeat_s = check_milliseconds("heartbeat_ms", heartbeat_ms) / 1e3
         raft = replace(raft, heartbeat_interval_s=heartbeat_s)
     return raft
+
+
+def wide_area_timeout_ms(raft: RaftSettings | None, rtt_ms: RoundTrips) -> float | None:
+    """The default election timeout with `members`, at which any place can lead; None: `raft`'s.
+
+    It depends on the whole table, so that all choices of members have the same.
+    """
+    usual_s = RaftSettings().election_timeout_s
+    if table_size(rtt_ms) is None or (raft and raft.election_timeout_s != usual_s):
+        return None
+    timeout_ms = 100 * math.ceil(TIMEOUT_ROUND_TRIPS * max(map(max, Table.read(rtt_ms))) / 100)
+    return timeout_ms if timeout_ms > 1e3 * usual_s else None
 
 
 def check_count(name: str, value: object, least: int = 0) -> int:

@@ -19,6 +19,7 @@ from typing import Any, Protocol
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import OutcomeUnknown, RayconsError
 from raycons.lab.experiments.calls import Call, MethodCall, Period
+from raycons.lab.variants.places import share_connections
 from raycons.runtime.client.requests.core import StaleResult
 from raycons.runtime.state_machines.kv.commands import (
     CompareAndSwap,
@@ -71,7 +72,8 @@ class Connection(Protocol):
 class Workload:
     """Clients in a closed loop, or with a `rate` in an open one.
 
-    `locations` has the member next to each connection, or 0. Clients take connections in turn.
+    `homes` has the home of each client (see `variants.places`), or 0; `locations` has that of each
+    connection. Raises BadArgument if there are too few `connections`.
     """
 
     def __init__(
@@ -82,7 +84,8 @@ class Workload:
         read_share: float = 0.0,
         read_level: str = "linearizable",
         *,
-        locations: Sequence[ReplicaId] | None = None,
+        homes: Sequence[ReplicaId] | None = None,
+        connections: int | None = None,
         rate: float | None = None,
         keys: int | None = None,
         conflicts: float | None = None,
@@ -90,8 +93,10 @@ class Workload:
         has_sessions: bool = False,
     ) -> None:
         self.clients = clients
-        self.locations = [0] * clients if locations is None else [*locations]
+        self.homes = [0] * clients if homes is None else [*homes]
+        self.locations = self.homes[:connections]
         self.connection_count = len(self.locations)  # those of the clients; see `add_connection`
+        self._shares = share_connections(self.homes, self.connection_count)
         self.served: set[int] = set()  # the clients that have had an answer
         self.is_warming_up = False  # meanwhile, each client stops after its first answer
         self.idle_from_s = math.inf  # no operation begins after this time
@@ -130,7 +135,7 @@ class Workload:
     ) -> None:
         """Let the clients work until `stop`. Unless they rest, they hold a `while_busy` context."""
         self._scheduler, self._while_busy = scheduler, while_busy
-        self._connections = [connections[n % self.connection_count] for n in range(self.clients)]
+        self._connections = [connections[number] for number in self._shares]
         for client in range(self.clients):
             self._continue_after(0.0, client)
         if self._rate:

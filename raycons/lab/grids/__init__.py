@@ -1,7 +1,6 @@
 """Measures every combination of some parameters, with the suite's runner and folder.
 
 axes         the parameters of a grid, and their valid values
-locations    the places of the clients
 settings     the axes that are class attributes of a user's protocol
 cases        turns one combination into a case of the suite
 planning     turns a grid into a plan of such cases
@@ -11,6 +10,7 @@ experiments  the cases that run as experiments: simulated ones, and those of a `
 measuring    measures a load or a failover in an experiment
 nodes        the same for a user's `Node`
 probe        the extra client that times a `Node`'s failover, and audits its reads
+workers      spreads simulated rounds over cores, or over a Ray cluster
 running      `sweep`
 results      `Results`
 """

@@ -22,12 +22,16 @@ from raycons.lab.bench.suite.elections.cases import SINGLE_NODE_FAULTS
 from raycons.lab.bench.suite.loads.cases import DEFAULT_CLIENTS, DEFAULT_VALUE_BYTES
 from raycons.lab.bench.suite.records import AUTO, PER_CLIENT
 from raycons.lab.bench.suite.setups import RoundTrips
+from raycons.lab.experiments.calls import LEVELS
 from raycons.lab.experiments.spec import parse_raft, parse_roles
 from raycons.lab.nodes.host import check_class, is_node_class
-from raycons.lab.variants.links import check_milliseconds, one_way_delays, table_labels, table_size
+from raycons.lab.variants.links import Table, check_milliseconds, read_pairs, table_size
+from raycons.lab.variants.places import parse_members
 from raycons.lab.variants.rules import check_variant
 from raycons.util.formatting import brief
 from raycons.util.numeric import real_number, whole_number
+
+EACH = "each"  # for `leader` and `down`: a case for each member, or for each of their places
 
 Parse = Callable[[Any], Any]  # returns a plain, hashable value; a ValueError says what it expects
 Parameters = dict[str, str | int | float]  # as in `Case`
@@ -62,22 +66,22 @@ class Axis(NamedTuple):
     not_simulated: str = ""  # why a simulation accepts only the default
 
 
-class LabeledTable(tuple[tuple[float, ...], ...]):
-    """A matrix of round trips, with the labels by which `leader` can name its members."""
-
-    labels: Mapping[int, str]
-
-
 def axis_values(name: str, given: object) -> list[Any]:
     """The distinct values of an axis. Raises BadArgument, with the name.
 
     >>> axis_values("rtt_ms", [0, 20]), axis_values("rtt_ms", [[0, 5], [5, 0]])
     ([0.0, 20.0], [((0.0, 5.0), (5.0, 0.0))])
     """
+    if name == "rtt_ms" and read_pairs(given):
+        return [Table.read(given)]
     axis, listed = AXES[name], _as_lists(given, keep_labels=name == "rtt_ms")
     if isinstance(listed, list) and not listed:
         raise BadArgument(f"{name}=[]: expected at least one value")
-    if not isinstance(listed, list) or _has_depth(listed, axis.depth):
+    if (
+        not isinstance(listed, list)
+        or _has_depth(listed, axis.depth)
+        or (name == "members" and all(isinstance(one, str) for one in listed))
+    ):
         listed = [listed]
     is_optional = axis.optional or axis.default is None
     values = (
@@ -176,19 +180,13 @@ def _rate(value: Any) -> float | str:
 
 
 def _round_trips(value: Any) -> RoundTrips:
-    size = table_size(value)
-    if size is None:
-        return check_milliseconds("rtt_ms", value)
-    delays_s, ids = one_way_delays(value, size), range(1, size + 1)
-    table = LabeledTable(tuple(round(2e3 * delays_s.get((a, b), 0), 6) for b in ids) for a in ids)
-    table.labels = table_labels(value)
-    return table
+    return check_milliseconds("rtt_ms", value) if table_size(value) is None else Table.read(value)
 
 
 def _member(value: Any) -> int | str:
-    member = value if isinstance(value, str) else whole_number(value)
+    member = str(value) if isinstance(value, str) else whole_number(value)
     if member is None:
-        raise ValueError("a member's number, from 1, or its label in rtt_ms")
+        raise ValueError(f"a member's number, from 1, a label in rtt_ms, or {EACH!r}")
     return member
 
 
@@ -207,6 +205,14 @@ def _switch(value: Any) -> bool:
 
 def _stated(name: str, value: Any) -> Parameters:
     return {} if value is None else {name: value}
+
+
+def _unless_default(name: str, value: Any) -> Parameters:
+    return {} if value == AXES[name].default else {name: value}
+
+
+def _as_list(name: str, places: tuple[str, ...] | None) -> Parameters:
+    return _stated(name, places and ", ".join(places))
 
 
 def _as_offered(_: str, rate: float | str | None) -> Parameters:
@@ -248,12 +254,7 @@ class Combination:
         None, integer(1), _stated, Form.BUILT_IN, not_simulated="clients need no CPU time there"
     )
     rate: Any = _axis(None, _rate, _as_offered)
-    max_p99_ms: float | None = _axis(
-        None,
-        _duration,
-        _stated,
-        not_simulated="CPU time is free there, so there is no highest rate",
-    )
+    max_p99_ms: float | None = _axis(None, _duration, _stated)
     value_bytes: int = _axis(
         DEFAULT_VALUE_BYTES,
         integer(0, MemberSettings().max_value_bytes),
@@ -261,6 +262,7 @@ class Combination:
         not_simulated="the size of a value costs no time there",
     )
     read_share: float = _axis(0.0, _share, _stated)
+    read_level: Any = _axis("linearizable", one_of(*LEVELS), _unless_default, Form.BUILT_IN)
     conflicts: float | None = _axis(None, _share, _stated)
     transport: Any = _axis(
         "tcp", one_of(*TRANSPORTS), None, Form.BUILT_IN, not_simulated="it models only TCP"
@@ -269,11 +271,13 @@ class Combination:
         "disk", one_of(*STORAGES), None, Form.BUILT_IN, not_simulated="it models only disks"
     )
     rtt_ms: RoundTrips = _axis(0.0, _round_trips, _as_json, depth=2)
+    members: tuple[str, ...] | None = _axis(None, parse_members, _as_list)
     jitter_ms: float = _axis(0.0, partial(check_milliseconds, "jitter_ms"), None)
     sync_ms: float | None = _axis(None, partial(check_milliseconds, "sync_ms"), None)
     leader: int | str | None = _axis(
         None, _member, _stated, Form.WITH_A_LOG | Form.NODE_WITH_LEADER
     )
+    down: int | str | None = _axis(None, _member, _stated)
     election_timeout_ms: float | None = _axis(None, _duration, _stated, Form.BUILT_IN)
     heartbeat_ms: float | None = _axis(None, _duration, _stated, Form.WITH_A_LOG)
     raft: RaftSettings | None = _axis(None, parse_raft, _as_changes, Form.WITH_A_LOG)

@@ -4,7 +4,8 @@ import dataclasses
 import hashlib
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import product
 from typing import Any
 
 from msgspec.structs import replace
@@ -18,18 +19,19 @@ from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.loads.ycsb import OperationMix
 from raycons.lab.bench.suite.records import AUTO, PER_PROCESS, Case
 from raycons.lab.bench.suite.setups import Setup
+from raycons.lab.bench.suite.statistics import MIN_SAMPLES
 from raycons.lab.chaos.kinds import unsupported_reason
-from raycons.lab.experiments.spec import raft_timing
-from raycons.lab.grids.axes import AXES, Combination, Form, LabeledTable, Parameters
-from raycons.lab.grids.locations import Locations, connections_for, located_members
+from raycons.lab.experiments.spec import raft_timing, wide_area_timeout_ms
+from raycons.lab.grids.axes import AXES, EACH, Combination, Form, Parameters
 from raycons.lab.grids.nodes import NodeSetup, can_lead
 from raycons.lab.nodes.host import is_node_class
 from raycons.lab.report.elements.formatting import roles_text
-from raycons.lab.variants.links import Links, one_way_delays, table_size
+from raycons.lab.variants.links import Links, Table, table_size
+from raycons.lab.variants.places import REMOTE, Locations, connections_for
 from raycons.lab.variants.replicas import replica_factory
 from raycons.lab.variants.runner import with_runner
-from raycons.runtime.member.monitoring.trace_recorder import member_label
 
+DEFAULT_SECONDS = 2.0
 WARM_UP_S = 0.5
 WARM_UP_ROUND_TRIPS = 4
 
@@ -45,23 +47,45 @@ def inapplicable_axes(protocol: Any, roles: Roles | None) -> tuple[str, ...]:
     return tuple(name for name, axis in AXES.items() if form not in axis.applies_to)
 
 
+def expand(combination: Combination) -> Iterator[Combination]:
+    """Replace "each" by every member that can lead, and by every place of a member.
+
+    Raises BadArgument if the cluster is impossible.
+    """
+    leaders: Sequence[int | str | None] = [combination.leader]
+    lost: Sequence[int | str | None] = [combination.down]
+    if EACH in (combination.leader, combination.down):
+        setup = _setup(combination)
+        if combination.leader == EACH:
+            leaders = setup.possible_leaders or leaders
+        if combination.down == EACH:
+            lost = [*dict.fromkeys(map(setup.places.name, range(1, setup.settings.size + 1)))]
+    for leader, down in product(leaders, lost):
+        yield dataclasses.replace(combination, leader=leader, down=down)
+
+
 def plan_case(
-    combination: Combination, locations: Locations, seconds: float, trials: int
+    combination: Combination, locations: Locations, seconds: float | None, trials: int
 ) -> LoadCase | ElectionCase:
-    """The case of a combination. Raises BadArgument if that is impossible."""
-    is_node = is_node_class(combination.protocol)
-    setup = _node_setup(combination) if is_node else _built_in_setup(combination)
+    """The case of a combination without "each". Raises BadArgument if that is impossible."""
+    setup = _setup(combination)
+    places, down = setup.places, None
     if combination.leader is not None:
-        setup = replace(setup, leader=_leader_id(combination.leader, setup))
-    homes = located_members(locations, setup.settings.size, _labels(setup))
-    combination = _in_effect(combination, setup, len(homes))
+        setup = replace(setup, leader=places.leader(combination.leader, setup.possible_leaders))
+    if combination.down is not None and combination.fault is None:
+        down = places.name(places.home("down", combination.down))
+        lost = (id for id in range(1, places.size + 1) if places.name(id) == down)
+        setup = replace(setup, down=tuple(lost))
+    weights = places.weights(locations)
+    combination = _in_effect(dataclasses.replace(combination, down=down), setup, len(weights))
+    min_samples, seconds = (0, seconds) if seconds else (MIN_SAMPLES["p99_ms"], DEFAULT_SECONDS)
     clients, share, fault = combination.clients, combination.read_share, combination.fault
     rate = None if combination.rate == AUTO else combination.rate
     if rate and fault is None and rate * seconds < 1:
         raise BadArgument(f"at rate={rate:g}, no operation is due within seconds={seconds:g}")
     processes = min(combination.processes or 0, clients)
     load = LoadCase(
-        case=_case(combination, setup, homes),
+        case=_case(combination, setup, weights),
         shape=setup.shape,
         dedicated=setup,
         mix=OperationMix(read=share, update=1 - share, distribution="uniform"),
@@ -72,13 +96,15 @@ def plan_case(
         operations_per_second=rate or 0,
         seconds=seconds,
         warm_up_s=_warm_up_s(setup),
-        max_p99_ms=combination.max_p99_ms,
-        locations=homes,
+        max_p99_ms=combination.max_p99_ms if combination.rate == AUTO else None,
+        locations=tuple(weights),
+        read_level=combination.read_level,
+        min_samples=min_samples,
         conflicts=combination.conflicts,
     )
     if fault is None:
         return load
-    if not is_node:  # only a run can show what a `Node` survives
+    if not isinstance(setup, NodeSetup):  # only a run can show what a `Node` survives
         _check_fault(setup, fault)
     return ElectionCase(
         case=load.case, shape=setup.shape, dedicated=setup, fault=fault, trials=trials, load=load
@@ -97,17 +123,25 @@ def _in_effect(given: Combination, setup: Setup, places: int) -> Combination:
     return dataclasses.replace(
         given,
         rate=rate,
-        max_p99_ms=given.max_p99_ms if rate == AUTO else None,
+        members=given.members and tuple(map(setup.places.name, range(1, len(given.members) + 1))),
         connections=connections_for(places, given.clients, connections) if places else connections,
         leader=setup.leader,
         election_timeout_ms=None if isinstance(setup, NodeSetup) else timeout_ms,
     )
 
 
+def _setup(combination: Combination) -> Setup:
+    return (_node_setup if is_node_class(combination.protocol) else _built_in_setup)(combination)
+
+
+def _listed_members(combination: Combination) -> int | None:
+    return len(combination.members) if combination.members else table_size(combination.rtt_ms)
+
+
 def _node_setup(combination: Combination) -> Setup:
     node = combination.protocol
     _refuse(combination, inapplicable_axes(node, None), node.__name__)
-    replicas = combination.replicas or table_size(combination.rtt_ms) or node.replicas
+    replicas = combination.replicas or _listed_members(combination) or node.replicas
     shape = Shape(replicas=replicas or Shape().replicas)
     return NodeSetup(shape, node=node, **_conditions(combination))
 
@@ -115,7 +149,7 @@ def _node_setup(combination: Combination) -> Setup:
 def _built_in_setup(combination: Combination) -> Setup:
     protocol = combination.protocol
     variant = None if isinstance(protocol, str) else protocol
-    listed = None if combination.roles else table_size(combination.rtt_ms)
+    listed = None if combination.roles else _listed_members(combination)
     shape = Shape(
         replicas=combination.replicas or listed or Shape().replicas,
         protocol=variant.protocol if variant else protocol,
@@ -128,7 +162,10 @@ def _built_in_setup(combination: Combination) -> Setup:
         for_logs = (name for name, axis in AXES.items() if axis.applies_to is Form.WITH_A_LOG)
         _refuse(combination, for_logs, "CASPaxos")
     raft = combination.raft or Setup(shape).settings.raft
-    raft = raft_timing(raft, combination.election_timeout_ms, combination.heartbeat_ms)
+    timeout_ms = combination.election_timeout_ms
+    if combination.members and timeout_ms is None and shape.protocol in WITH_A_LOG:
+        timeout_ms = wide_area_timeout_ms(raft, combination.rtt_ms)
+    raft = raft_timing(raft, timeout_ms, combination.heartbeat_ms)
     shape = replace(shape, raft=raft)
     setup = Setup(shape, variant, pre_vote=combination.pre_vote, **_conditions(combination))
     _check_network(setup)
@@ -138,7 +175,8 @@ def _built_in_setup(combination: Combination) -> Setup:
 
 
 def _conditions(combination: Combination) -> dict[str, Any]:
-    return {name: getattr(combination, name) for name in ("rtt_ms", "jitter_ms", "sync_ms")}
+    names = "rtt_ms", "members", "jitter_ms", "sync_ms"
+    return {name: getattr(combination, name) for name in names}
 
 
 def _refuse(combination: Combination, axes: Iterable[str], protocol: str) -> None:
@@ -147,31 +185,21 @@ def _refuse(combination: Combination, axes: Iterable[str], protocol: str) -> Non
             raise BadArgument(f"{name}= does not apply to {protocol}: leave it out")
 
 
-def _leader_id(leader: int | str, setup: Setup) -> int:
-    if not setup.possible_leaders:
-        raise BadArgument("CASPaxos has no leader, so it needs leader=None")
-    labels = _labels(setup)
-    for id in setup.possible_leaders:
-        if leader in (id, member_label(id), labels.get(id)):
-            return id
-    choices = ", ".join(repr(labels.get(id, id)) for id in setup.possible_leaders)
-    raise BadArgument(f"leader={leader!r}: expected a member that can lead, one of {choices}")
-
-
-def _labels(setup: Setup) -> Mapping[int, str]:
-    return setup.rtt_ms.labels if isinstance(setup.rtt_ms, LabeledTable) else {}
-
-
-def _case(combination: Combination, setup: Setup, homes: tuple[int, ...]) -> Case:
-    share, fault, labels = combination.read_share, combination.fault, _labels(setup)
-    names = {id: labels.get(id, member_label(id)) for id in range(1, setup.settings.size + 1)}
-    places = tuple(names[id] for id in homes)
+def _case(combination: Combination, setup: Setup, weights: Mapping[int, float]) -> Case:
+    share, fault, places = combination.read_share, combination.fault, setup.places
+    locations = tuple(map(places.name, weights))
+    uneven = tuple(weights.values()) if len({*weights.values()}) > 1 else ()
+    spread = [f"{name}: {it:.12g}" for name, it in zip(locations, uneven, strict=False)]
     parameters: Parameters = {
         **setup.parameters,
         "operation": {0.0: "write", 1.0: "read"}.get(share, f"{100 * share:g} % reads"),
         **combination.parameters,
-        **({"locations": ", ".join(places)} if places else {}),
+        **({"locations": ", ".join(spread or locations)} if locations else {}),
     }
+    if combination.members:  # two of them can be in one place, so the diagonal counts
+        parameters["rtt_ms"] = json.dumps(Table.read(setup.rtt_ms).rows)
+    # Outside of a search, the bound changes no measurement, and so is no part of the case's name.
+    budget = None if combination.rate == AUTO else parameters.pop("max_p99_ms", None)
     if combination.processes and combination.connections == 1:
         parameters["connections"] = PER_PROCESS
     digest = hashlib.sha256(json.dumps(parameters, sort_keys=True).encode()).hexdigest()[:8]
@@ -184,22 +212,25 @@ def _case(combination: Combination, setup: Setup, homes: tuple[int, ...]) -> Cas
         subject=setup.subject,
         parameters=parameters,
         durable=setup.durable,
-        labels=tuple(names.values()) if labels else (),
+        labels=tuple(map(places.name, range(1, places.size + 1))) if places.labels else (),
         is_node=isinstance(setup, NodeSetup),
-        locations=places,
+        locations=locations,
+        weights=uneven,
+        places=tuple(map(places.name, places.homes)) if combination.members else (),
+        max_p99_ms=None if budget is None else float(budget),
         setting_names=tuple(combination.settings),
     )
 
 
 def _warm_up_s(setup: Setup) -> float:
     """Long enough for the slowest first answers, or a distant cluster would seem slower."""
-    delay_s = max(one_way_delays(setup.rtt_ms, setup.settings.size).values(), default=0.0)
+    delay_s = max(setup.places.delays_s.values(), default=0.0)
     return max(WARM_UP_S, WARM_UP_ROUND_TRIPS * 2 * delay_s)
 
 
 def _check_network(setup: Setup) -> None:
     size = setup.settings.size
-    delays_s = one_way_delays(setup.rtt_ms, size)
+    delays_s = {link: s for link, s in setup.places.delays_s.items() if max(link) < REMOTE}
     if len(delays_s) < size * (size - 1):
         return
     rtt_ms = 2e3 * min(delays_s.values(), default=0.0)

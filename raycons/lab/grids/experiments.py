@@ -10,16 +10,15 @@ from contextlib import AbstractContextManager
 from functools import partial
 
 from msgspec.structs import replace
-from rich.console import Console
 
 from raycons.lab.bench.availability.failover import trials_measurement
 from raycons.lab.bench.availability.faults import FaultKind
 from raycons.lab.bench.suite.loads.cases import LoadCase
+from raycons.lab.bench.suite.loads.lost_places import check_quorum
 from raycons.lab.bench.suite.loads.search import search_rates
-from raycons.lab.bench.suite.plan import NoResult, PlannedCase, durations_s
-from raycons.lab.bench.suite.progress import progress_bar, with_time_left
-from raycons.lab.bench.suite.records import EXPERIMENT_METHOD, ResultStore, Violation
-from raycons.lab.bench.suite.runner import Measurement, StandaloneCase, run_rounds
+from raycons.lab.bench.suite.plan import NoResult
+from raycons.lab.bench.suite.records import EXPERIMENT_METHOD, Violation
+from raycons.lab.bench.suite.runner import Measurement, StandaloneCase
 from raycons.lab.experiments.verdict import INCONCLUSIVE, Verdict
 from raycons.lab.grids.measuring import MeasuredExperiment
 from raycons.lab.grids.nodes import MeasuredNodes, NodeSetup, check_operations
@@ -58,6 +57,8 @@ class ExperimentCase(StandaloneCase, frozen=True, kw_only=True):
         """Measure a round, and check its histories. Raises NoResult."""
         if isinstance(self.load.setup, NodeSetup):
             check_operations(self.load, self.fault)
+        else:
+            check_quorum(self.load)
         verdicts: list[Verdict | None] = []
         corrected: set[str] = set()
         try:
@@ -125,17 +126,3 @@ def _first_violation(verdicts: list[Verdict | None]) -> Violation | None:
             invariant = verdict.invariant if verdict.linearizable else "linearizability"
             return Violation(invariant, verdict.explanation)
     return None
-
-
-async def simulate_rounds(
-    rounds: list[tuple[int, PlannedCase]], records: ResultStore, console: Console
-) -> None:
-    """Measure and save these rounds of a started suite without Ray, with a progress bar."""
-
-    async def measure(planned: PlannedCase, number: int) -> Measurement:
-        assert isinstance(planned, ExperimentCase)
-        return await planned.measure(number)
-
-    with progress_bar(len(rounds), console) as show:
-        progress = with_time_left(show, durations_s(rounds))
-        await run_rounds(rounds, records, measure, progress=progress)

@@ -3,8 +3,8 @@
 import asyncio
 import contextlib
 import math
+from collections import Counter
 from collections.abc import Callable, Iterable
-from itertools import cycle, islice
 from random import Random
 from typing import Any, Literal, cast
 
@@ -28,11 +28,11 @@ from raycons.lab.bench.measures import (
 from raycons.lab.bench.suite.latencies import measurement
 from raycons.lab.bench.suite.leaders import misplaced_leader
 from raycons.lab.bench.suite.loads.cases import LoadCase
+from raycons.lab.bench.suite.loads.lost_places import never_recovered
 from raycons.lab.bench.suite.loads.measuring import only_member, pool_open_loops
 from raycons.lab.bench.suite.plan import NoResult
 from raycons.lab.bench.suite.records import (
     NEVER_RECOVERED,
-    NO_LOCATION,
     NO_PROGRESS,
     OPERATION,
     NodeUse,
@@ -43,6 +43,7 @@ from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.experiment import Experiment
 from raycons.lab.experiments.simulated import SimulatedBackend
 from raycons.lab.experiments.verdict import Verdict, judge
+from raycons.lab.variants.places import REMOTE
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 
 BackendName = Literal["simulated", "ray"]
@@ -52,6 +53,10 @@ DRAIN_S = 5.0  # as in the suite, operations that are in flight after this time 
 SETTLE_HEARTBEATS = 2  # the least time under load before a fault
 TAKEOVER_S = 5.0  # how long the others get to replace a leader that serves despite a partition
 CHECK_S = 60.0  # after this time, a history counts as unchecked
+# A round that lacks samples continues in steps of this share of its time, up to these limits.
+EXTENSION = 0.05
+MAX_ROUND_S = 1000.0
+MAX_ROUND_OPERATIONS = 500_000
 NEGLIGIBLE = 0.02  # a correction of this relative size cannot change a verdict by itself
 
 
@@ -74,23 +79,28 @@ class MeasuredExperiment(Experiment):
 
     def __init__(self, load: LoadCase, backend: BackendName, seed: int) -> None:
         self._load, self._slice_s = load, SLICE_S[backend]
+        self._min_samples = load.min_samples if backend == "simulated" else 0
         self._random = Random(f"{seed}/fault")
         self.client_member: int | None = None  # the victim of a fault, if there is no leader
         self.node_use: tuple[NodeUse, ...] = ()
         self.corrected: set[str] = set()  # see `Round.corrected`
-        setup, shape = load.setup, load.shape
+        setup, shape, places = load.setup, load.shape, load.setup.places
+        self._locations = load.client_locations
+        homes = [places.name(home) if home >= REMOTE else home for home in load.locations]
         super().__init__(
             **self._protocol_arguments(),
             backend=backend,
             replicas=None if shape.roles else shape.replicas,
             rtt_ms=setup.rtt_ms,
+            members=setup.members,
             jitter_ms=setup.jitter_ms,
             sync_ms=setup.sync_ms,
-            clients=[*islice(cycle(load.locations), load.clients)] or load.clients,
+            clients=[homes[turn] for turn in self._locations] if homes else load.clients,
             connections=load.connections,
             rate=load.operations_per_second or None,
             conflicts=load.conflicts,
             read_share=load.mix.read,
+            read_level=load.read_level,
             seed=seed,
         )
 
@@ -101,6 +111,10 @@ class MeasuredExperiment(Experiment):
             "roles": shape.roles,
             "quorums": shape.quorums,
             "raft": shape.raft if shape.protocol in WITH_A_LOG else None,
+            # Stated, because `members` has another default.
+            "election_timeout_ms": 1e3 * shape.raft.election_timeout_s
+            if setup.members and shape.raft and shape.protocol in WITH_A_LOG
+            else None,
             "pre_vote": setup.pre_vote,
         }
 
@@ -121,14 +135,19 @@ class MeasuredExperiment(Experiment):
 
     async def measure_load(self) -> Measurement:
         """Measure a round as `closed_loop_result` and `open_loop` do."""
-        leader = await self.place_leader()
+        leader = former_leader = await self.place_leader()
+        if self._load.setup.down:
+            await self._lose_place()
         await self._pass(self._load.warm_up_s)
+        if self._load.setup.down:
+            leader = self._leader_id()
         backend, workload = self._backend, self._workload
         is_open = bool(self._load.operations_per_second)
         # On Ray, the clients continue while the members report their messages, so that comes last.
         start_s, first, dropped = backend.now, len(workload.calls), backend.dropped
         sent = backend.messages().total()
         await self._pass(start_s + self._load.seconds - backend.now)
+        is_extended = await self._gather_samples(first, start_s)
         end_s, last, dropped = backend.now, len(workload.calls), backend.dropped - dropped
         counted_s = end_s if is_open else await self._finish_wave(first, start_s)
         sent = backend.messages().total() - sent
@@ -157,10 +176,55 @@ class MeasuredExperiment(Experiment):
             measured,
             figures={**measured.figures, **cost},
             operations=self._describe(calls, start_s),
-            leader=leader,
+            unanswered=Counter(self._locations[call.client] for call in calls if not call.ok),
+            seconds=round(end_s - start_s, 3) if is_extended else None,
+            leader=former_leader,
+            new_leader=leader if "down" in self._load.case.parameters else None,
             leader_changed=has_changed,
             client_member=member,
         )
+
+    async def _lose_place(self) -> None:
+        """Kill its members, and run until the operations that the failover delayed have ended."""
+        backend, calls, down = self._backend, self._workload.calls, self._load.setup.down
+        self.kill([id for id, old in self._moved.items() if old in down])
+        # Messages that the members have sent still arrive.
+        await self._pass(self._spec.expected_s)
+        first, deadline_s = len(calls), backend.now + TRIAL_TIMEOUT_S
+        needs_quorum = self._load.mix.update > 0 or self._load.read_level == "linearizable"
+        while not any(
+            call.ok and (call.is_write or not self._load.mix.update) for call in calls[first:]
+        ) or (needs_quorum and self._has_leader and self._leader_id() is None):
+            if backend.now > deadline_s:
+                raise self._not_recovered()
+            await self._pass(SLICE_S["ray"])
+        delayed = [call for call in calls if call.end_s is None]
+        while any(call.end_s is None for call in delayed) and backend.now < deadline_s:
+            await self._pass(self._slice_s)
+
+    def _not_recovered(self) -> NoResult:
+        return never_recovered()
+
+    async def _gather_samples(self, first: int, start_s: float) -> bool:
+        """Run a simulation until each location has enough samples; returns whether one had not.
+
+        A location that gets more errors than answers has no use for further samples.
+        """
+        backend, calls, load = self._backend, self._workload.calls, self._load
+        planned_s = backend.now
+        is_closed = not load.operations_per_second
+        earlier = [it for it in calls[:first] if is_closed and (it.end_s or math.inf) > start_s]
+        while backend.now - start_s < MAX_ROUND_S and len(calls) - first < MAX_ROUND_OPERATIONS:
+            begun = [*earlier, *calls[first:]]
+            samples = Counter(self._locations[call.client] for call in begun)
+            errors = Counter(self._locations[call.client] for call in begun if call.error)
+            if all(
+                samples[at] >= self._min_samples or 0 < samples[at] <= 2 * errors[at]
+                for at in {*self._locations}
+            ):
+                break
+            await self._pass(EXTENSION * (backend.now - start_s))
+        return bool(self._min_samples) and backend.now > planned_s
 
     async def _finish_wave(self, first: int, start_s: float) -> float:
         """Run until a client is as far into an operation as at the start; returns that time.
@@ -224,11 +288,7 @@ class MeasuredExperiment(Experiment):
         return pool_open_loops([result])[0]
 
     def _describe(self, calls: list[Call], start_s: float) -> Operations:
-        places = len(self._load.locations)
-        rows = [
-            (it.start_s - start_s, not it.is_write, it.client % places if places else NO_LOCATION)
-            for it in calls
-        ]
+        rows = [(it.start_s - start_s, not it.is_write, self._locations[it.client]) for it in calls]
         return np.array(rows, OPERATION)
 
     def _stalled(self, details: str) -> Exception:
@@ -274,7 +334,10 @@ class MeasuredExperiment(Experiment):
             return [None]
 
     def _history(self) -> list[Call]:
-        return self._backend.calls(self._backend.now)
+        """Without the reads that need not be linearizable."""
+        return [
+            it for it in self._backend.calls(self._backend.now) if it.read_level == "linearizable"
+        ]
 
     def _leader_id(self) -> int | None:
         return (self._backend.leadership().leader or None) if self._has_leader else None

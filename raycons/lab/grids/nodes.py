@@ -16,6 +16,7 @@ from raycons.lab.bench.availability.failover import Trial
 from raycons.lab.bench.availability.faults import FaultKind
 from raycons.lab.bench.suite.elections.clusters import PROBE_S
 from raycons.lab.bench.suite.loads.cases import LoadCase
+from raycons.lab.bench.suite.loads.lost_places import check_quorum
 from raycons.lab.bench.suite.nodes import node_use, probe_actors
 from raycons.lab.bench.suite.plan import NoResult
 from raycons.lab.bench.suite.probes import Probe as HostProbe
@@ -23,6 +24,7 @@ from raycons.lab.bench.suite.records import ALL_FIGURES, NO_LEADER, NO_PROGRESS,
 from raycons.lab.bench.suite.runner import Measurement
 from raycons.lab.bench.suite.setups import PROTOCOL_NAMES, Setup
 from raycons.lab.experiments.calls import Call
+from raycons.lab.experiments.experiment import PLACEMENT_ATTEMPTS
 from raycons.lab.experiments.node_backends.contract import NodeBackend
 from raycons.lab.experiments.verdict import INCONCLUSIVE, Verdict
 from raycons.lab.experiments.workload import HOT_KEY, Workload
@@ -31,12 +33,12 @@ from raycons.lab.grids.probe import Probe
 from raycons.lab.nodes.host import client_operations
 from raycons.lab.nodes.inspection import announces, mentions, names_class
 from raycons.lab.nodes.node import Node
+from raycons.lab.variants.places import nearest_member
 from raycons.runtime.cluster.ray_connection.ray_client import uses_ray_client
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.runtime.user_code.fingerprint import fingerprint
 
 LEADER_WAIT_S = 5.0  # for an announcement, after the clients have had answers
-PLACEMENT_ATTEMPTS = 3
 AUDITS = 3
 CONNECT_S = 1.0  # for the clients' remaining connections
 
@@ -111,7 +113,6 @@ class MeasuredNodes(MeasuredExperiment):
         self._nodes = cast(NodeBackend, self._backend)
         operations = client_operations(self._node)
         self._probe = Probe(self._nodes, operations, load.clients, self._probe_connection)
-        self._rows = {id: id for id in self._spec.duties}  # of each member in `rtt_ms`
         if backend == "ray":
             self._workload.value_bytes = load.value_bytes
 
@@ -134,7 +135,7 @@ class MeasuredNodes(MeasuredExperiment):
             await self._await_leader()
             if (row := self._leader_id()) == wanted:
                 return row
-            self._swap_rows(row or wanted, wanted)
+            self._swap_places(row or wanted, wanted)
             await self._pass(self._load.warm_up_s)
         if self._leader_id() != wanted and setup.leader is not None:
             raise ClusterError(
@@ -147,22 +148,21 @@ class MeasuredNodes(MeasuredExperiment):
         """Clients begin with whichever member connects first. Returns whether all have theirs."""
         connected: list[bool] = []
         self._nodes.with_clients(
-            lambda clients, _: connected.extend(it.prefer(it.home or 1) for it in clients)
+            lambda clients, _: connected.extend(
+                it.prefer(nearest_member(it.home, it.delays_s) or 1) for it in clients
+            )
         )
         return all(connected)
 
-    def _swap_rows(self, one: int, other: int) -> None:
-        swapped = {one: other, other: one}
-        self._rows = {id: swapped.get(row, row) for id, row in self._rows.items()}
-        ids = {row: id for id, row in self._rows.items()}
-        self._distances_s = {(ids[a], ids[b]): s for (a, b), s in self._spec.delays_s.items()}
-        self._nodes.move_clients([ids.get(row, 0) for row in self._workload.locations])
-        self._send_links()
+    def _not_recovered(self) -> NoResult:
+        """Only the run has shown that the node needs a majority."""
+        check_quorum(self._load)
+        return super()._not_recovered()
 
     def _leader_id(self) -> int | None:
         leader = self._backend.leadership().leader
         self._has_leader = self._nodes.has_leader  # which that call may have found out
-        return self._rows.get(leader) if self._has_leader else None
+        return self._moved.get(leader) if self._has_leader else None
 
     async def _victim(self) -> str | None:
         if self._leader_id() is None and not can_lead(self._node):

@@ -21,11 +21,11 @@ from raycons.lab.bench.suite.records import (
     Case,
 )
 from raycons.lab.grids.axes import AXES, Combination, axis_values, checked, integer, one_of
-from raycons.lab.grids.cases import inapplicable_axes, plan_case
+from raycons.lab.grids.cases import expand, inapplicable_axes, plan_case
 from raycons.lab.grids.experiments import ExperimentCase
-from raycons.lab.grids.locations import parse_locations
 from raycons.lab.grids.nodes import NodeSetup
 from raycons.lab.grids.settings import Settings, configured, parse_settings
+from raycons.lab.variants.places import parse_locations
 from raycons.lab.variants.runner import pickle_with_class
 from raycons.runtime.cluster.settings import check_seconds
 
@@ -34,7 +34,7 @@ OPTIONS: dict[str, Any] = {
     "settings": None,
     "backend": "ray",
     "rounds": 3,
-    "seconds": 2.0,
+    "seconds": None,
     "trials": 3,
     "hosts": 1,
     "skip_impossible": False,
@@ -57,22 +57,27 @@ def plan_grid(grid: Mapping[str, Any]) -> Plan:
     backend = checked("backend", options["backend"], one_of("ray", SIMULATED_BACKEND))
     if backend == SIMULATED_BACKEND:
         _check_simulated(axes, hosts)
-    if any(axes["max_p99_ms"]) and not (AUTO in axes["rate"] and None in axes["fault"]):
+    if len(axes["max_p99_ms"]) > 1 and not (AUTO in axes["rate"] and None in axes["fault"]):
         raise BadArgument(
-            f"max_p99_ms bounds the search for the highest rate, which needs rate={AUTO!r} and a"
-            " combination without a fault"
+            f"several values of max_p99_ms need a search for the highest rate: rate={AUTO!r} and a"
+            " combination without a fault. Otherwise, pass one budget"
         )
+    if None not in axes["fault"] and axes["down"] != [None]:
+        raise BadArgument("down= measures a load without a fault: add None to fault=")
     rounds, trials = (checked(name, options[name], integer(1)) for name in ("rounds", "trials"))
-    seconds = check_seconds("seconds", options["seconds"])
+    seconds = None if options["seconds"] is None else check_seconds("seconds", options["seconds"])
     cases: dict[str, LoadCase | ElectionCase] = {}
     impossible: dict[str, list[str]] = {}  # combinations by reason
     for combination, inapplicable in _combinations(axes, settings):
         try:
-            planned = plan_case(combination, locations, seconds, trials)
+            own = [plan_case(each, locations, seconds, trials) for each in expand(combination)]
         except BadArgument as error:
             impossible.setdefault(str(error), []).append(_describe(combination, axes))
-        else:
+            continue
+        for planned in own:
             case = replace(planned.case, inapplicable=inapplicable)
+            if len(axes["max_p99_ms"]) > 1:  # they are bounds of the searches, and no budget
+                case = replace(case, max_p99_ms=None)
             cases[case.name] = replace(planned, case=case, most_rounds=rounds)
     if impossible:
         listing = _list_reasons(impossible)
@@ -151,12 +156,12 @@ def _as_experiments(planned: LoadCase | ElectionCase, case: Case) -> ExperimentC
 def _check_simulated(axes: Mapping[str, Sequence[Any]], hosts: int) -> None:
     refused: list[tuple[str, object, str]] = []
     if AUTO in axes["rate"]:
-        refused.append(("rate", AUTO, AXES["max_p99_ms"].not_simulated))
+        refused.append(("rate", AUTO, "CPU time is free there, so there is no highest rate"))
     for name, axis in AXES.items():
         if axis.not_simulated:
             refused += [(name, it, axis.not_simulated) for it in axes[name] if it != axis.default]
     if hosts != OPTIONS["hosts"]:
-        refused.append(("hosts", hosts, "it runs in this process"))
+        refused.append(("hosts", hosts, "its members are not on Ray's nodes"))
     if refused:
         name, value, reason = refused[0]
         raise BadArgument(

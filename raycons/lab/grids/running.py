@@ -25,9 +25,9 @@ from raycons.lab.bench.suite.plan import Plan
 from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.bench.suite.resuming import open_results, reuse_note
 from raycons.lab.bench.suite.runner import begin_suite, missing_rounds
-from raycons.lab.grids.experiments import simulate_rounds
 from raycons.lab.grids.planning import plan_grid
 from raycons.lab.grids.results import Results
+from raycons.lab.grids.workers import simulate_rounds
 from raycons.runtime.cluster.ray_connection.connecting import check_not_in_worker, join_or_start_ray
 
 
@@ -44,23 +44,26 @@ def sweep(
     max_p99_ms: float | Iterable[float | None] | None = None,
     value_bytes: int | Iterable[int] = 64,
     read_share: float | Iterable[float] = 0.0,
+    read_level: str | Iterable[str] = "linearizable",
     conflicts: float | Iterable[float | None] | None = None,
     transport: str | Iterable[str] = "tcp",
     storage: str | Iterable[str] = "disk",
     rtt_ms: float | Iterable[Any] = 0.0,
+    members: Iterable[str] | Iterable[Iterable[str] | None] | None = None,
     jitter_ms: float | Iterable[float] = 0.0,
     sync_ms: float | Iterable[float | None] | None = None,
     leader: int | str | Iterable[int | str | None] | None = None,
+    down: int | str | Iterable[int | str | None] | None = None,
     election_timeout_ms: float | Iterable[float | None] | None = None,
     heartbeat_ms: float | Iterable[float | None] | None = None,
     raft: RaftSettings | Mapping[str, float] | Iterable[Any] | None = None,
     pre_vote: bool | Iterable[bool] = True,
     fault: str | Iterable[str | None] | None = None,
     settings: Mapping[str, Any] | None = None,
-    locations: int | str | Iterable[int | str] | None = None,
+    locations: int | str | Iterable[int | str] | Mapping[Any, float] | None = None,
     backend: Literal["ray", "simulated"] = "ray",
     rounds: int = 3,
-    seconds: float = 2.0,
+    seconds: float | None = None,
     trials: int = 3,
     hosts: int = 1,
     skip_impossible: bool = False,
@@ -80,8 +83,8 @@ def sweep(
             replicas and optionally proxies, such as "2,5,2,0".
         quorums: for MultiPaxos and CASPaxos, a quorum system such as `raycons.Flexible`, or text
             such as "prepare=4,accept=2" or "grid=2x3". None is a majority.
-        replicas: the number of members; by default 3, or as many as `quorums` or a table in
-            `rtt_ms` has.
+        replicas: the number of members; by default 3, or as many as `members`, `quorums` or a
+            table in `rtt_ms` has.
         clients: concurrent clients, each with one operation in flight.
         connections: how many connections the clients share, at most one each. A connection
             batches its clients' requests. None gives each client its own, as in an `Experiment`.
@@ -92,22 +95,29 @@ def sweep(
             waiting for earlier ones, and latency counts from the scheduled time. "auto" raises
             the rate until the cluster falls behind, confirms the highest sustained rate in a run of
             five times `seconds`, and gives one row per rate.
-        max_p99_ms: with `rate="auto"`, find the highest rate whose p99 latency is within this
-            bound. If there is none, the sweep warns, and no row is `sustained`.
+        max_p99_ms: the budget for each location's p99 latency in the ranking. With `rate="auto"`,
+            find the highest rate whose p99 is within this bound. If there is none, the sweep warns,
+            and no row is `sustained`.
         value_bytes: the size of each value.
-        read_share: the fraction of operations that are linearizable reads, from 0 to 1.
+        read_share: the fraction of operations that are reads, from 0 to 1.
+        read_level: "linearizable", "session" or "stale". Only linearizable reads are checked.
         conflicts: the fraction of operations on one hot key, from 0 to 1. The others use the
             client's own key.
         transport: "tcp" or "actor".
         storage: "disk" or "memory".
-        rtt_ms: the added round-trip time between members: a number, or a matrix.
+        rtt_ms: the added round-trip time between places: a number, a matrix, or a list of pairs.
+        members: the place of each member, by its label in `rtt_ms`, or a list of such lists. A
+            place can repeat. By default, each place has one member.
         jitter_ms: each message between members takes up to this much longer, uniformly at random.
         sync_ms: the duration of each simulated sync. On Ray, it is added to the real duration.
         leader: the member that leads: its number, from 1, or its label in `rtt_ms`. With a matrix,
             it defaults to the first member that can lead. Otherwise the election decides. A `Node`
-            chooses its own leader, which then swaps locations with that member.
+            chooses its own leader, which then swaps places with that member. "each" measures every
+            member that can lead.
+        down: a place whose members are killed before the load is measured; its clients continue.
+            "each" is each member's place in turn. It does not apply to a `fault`.
         election_timeout_ms: the shortest election timeout; the heartbeat interval scales with it.
-            None is the transport's default.
+            None is the transport's default, or with `members` at least three round trips.
         heartbeat_ms: the time between heartbeats.
         raft: the other settings of Raft and MultiPaxos: `RaftSettings`, or a dictionary of them.
         pre_vote: if False, elections work as in the papers; see `Experiment`.
@@ -116,15 +126,16 @@ def sweep(
             they hit the member that the clients use.
         settings: a value or a list for class attributes of your protocols, by name. Each is an axis
             and a column of its own.
-        locations: spread the clients evenly over the places of these members, or of "all". Each
-            client has the round trips of its member, and each place has at least one connection.
-            This is one setup, not an axis. By default, clients have no added delay.
+        locations: the places of the clients: "all", a list, or a dictionary with weights. A place
+            needs no member, and has at least one client and one connection. This is not an axis.
+            By default, clients have no added delay.
         backend: "ray" uses the running Ray cluster or starts one. "simulated" measures failovers,
-            latency and messages in virtual time. CPU time is free there, so it refuses
-            `rate="auto"`, `max_p99_ms`, `processes`, `value_bytes`, `transport`, `storage` and
-            `hosts`.
+            latency and messages in virtual time, on all cores, or on the Ray cluster if there is
+            one. CPU time is free there, so it refuses `rate="auto"`, `processes`, `value_bytes`,
+            `transport`, `storage` and `hosts`.
         rounds: how many times to measure each combination. The combinations alternate.
-        seconds: the duration of a round without a fault, after a warm-up.
+        seconds: the duration of a round without a fault, after a warm-up. By default it is 2, and a
+            simulation continues until each location has the 100 samples that a p99 needs.
         trials: the number of faults in a round with a fault.
         hosts: wait until this many Ray nodes can hold members. Spot nodes do not count. An
             autoscaler adds the missing ones, and keeps them until the sweep ends.

@@ -30,7 +30,7 @@ COLUMNS = re.compile(
     r"|(leader_|busiest_)?cpu_per_commit_us|(client|member)_(cpu|hosts)|client_processes"
     r"|limited_by|offered|completed|failed|unanswered|dropped|backlog_growth_percent|recovered"
     r"|sustained|confirmed|leader_(changed|label)|client_member(_label)?|other_load_percent"
-    r"|location|kind|start_s|warm_up_s|(node|variant)_code_digest"
+    r"|new_leader(_label)?|location|kind|start_s|warm_up_s|(node|variant)_code_digest"
 )
 
 

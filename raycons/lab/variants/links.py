@@ -3,8 +3,9 @@
 import contextlib
 import math
 import re
-from collections.abc import Mapping, Sequence
-from itertools import combinations, permutations, product
+import unicodedata
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain, combinations, permutations, product
 from random import Random
 from typing import Any, NamedTuple
 
@@ -16,7 +17,7 @@ from raycons.util.numeric import real_number
 
 Link = tuple[ReplicaId, ReplicaId]  # sender, receiver
 # In milliseconds; also an array or a DataFrame.
-RoundTrips = float | Sequence[Sequence[float | None]] | Mapping[str, Mapping[str, float]]
+RoundTrips = float | Sequence[Sequence[float | str | None]] | Mapping[str, Mapping[str, float]]
 Cells = Mapping[tuple[Any, Any], Any]  # by the labels of their row and column
 
 BLANKS = ("", "-", "--", "\N{EN DASH}", "\N{EM DASH}", "n/a")
@@ -48,6 +49,64 @@ class Links(NamedTuple):
     def for_clients(self) -> Links:
         """The links as a client next to a member sees them: without loss and jitter."""
         return Links(self.delays_s, self.cut)
+
+
+class Table(tuple[tuple[float, ...], ...]):
+    """A checked matrix of round trips in milliseconds, with zeros on its diagonal."""
+
+    labels: Mapping[int, str]  # of its rows, from 1
+    rows: list[list[float]]  # the same with its diagonal: the round trip within each place
+
+    @classmethod
+    def read(cls, rtt_ms: Any) -> Table:
+        """Read a table in any form. Raises BadArgument."""
+        if isinstance(rtt_ms, Table):
+            return rtt_ms
+        given = _read_table(rtt_ms)[1]
+        delays_s, ids = one_way_delays(rtt_ms, len(given)), range(1, len(given) + 1)
+        rows = [[round(2e3 * delays_s.get((a, b), 0), 6) for b in ids] for a in ids]
+        table = cls(map(tuple, rows))
+        for n, row in enumerate(rows):
+            own_ms = real_number(given[n][n]) or 0.0
+            row[n] = own_ms if 0 < own_ms < math.inf else 0.0
+        table.labels, table.rows = table_labels(rtt_ms), rows
+        return table
+
+
+def matching_labels(given: object, labels: Mapping[int, str]) -> list[int]:
+    """The keys with this label. Case, spaces and accents only count if they tell labels apart.
+
+    >>> matching_labels("sao paulo", {1: "Ohio", 2: "São Paulo", 3: "São Paulo"})
+    [2, 3]
+    """
+    similar = {label for label in labels.values() if _plain(label) == _plain(str(given))}
+    meant = similar.pop() if len(similar) == 1 else str(given)
+    return [key for key, label in labels.items() if label == meant]
+
+
+def read_pairs(table: Any) -> Cells | None:
+    """The cells of a list of pairs; None if the table has another form. Raises BadArgument.
+
+    >>> read_pairs([("ohio", "paris", 90)]), read_pairs([[0, 90], [90, 0]])
+    ({('ohio', 'paris'): 90}, None)
+    """
+    if hasattr(table, "to_numpy"):
+        table = table.to_numpy()
+    if hasattr(table, "tolist"):
+        table = table.tolist()
+    if isinstance(table, Mapping):
+        table = [(*pair, ms) if isinstance(pair, tuple) else () for pair, ms in table.items()]
+    cells: dict[tuple[Any, Any], Any] = {}
+    for row in table if isinstance(table, Sequence) else ():
+        values = row.values() if isinstance(row, Mapping) else row
+        values = [*map(_read_cell, values)] if isinstance(values, Iterable) else []
+        places = [str(each) for each in values if isinstance(each, str)]
+        if isinstance(row, str) or (len(places), len(values)) != (2, 3):
+            return None
+        (a, b), [ms] = places, [each for each in values if not isinstance(each, str)]
+        if not _is_blank(ms) and cells.setdefault((a, b), ms) != ms:
+            raise BadArgument(f"rtt_ms has several round trips from {a!r} to {b!r}: keep one")
+    return cells or None
 
 
 def table_size(rtt_ms: Any) -> int | None:
@@ -101,7 +160,11 @@ def one_way_delays(rtt_ms: Any, size: int) -> dict[Link, float]:
 
 def _read_table(table: Any) -> tuple[list[Any], list[list[Any]]]:
     """The labels, or else numbers from 0, and a square matrix in their order."""
+    if isinstance(table, Table):
+        return [table.labels.get(n + 1, n) for n in range(len(table))], table.rows
     try:
+        if pairs := read_pairs(table):
+            return _arrange(_with_one_spelling(pairs))
         if isinstance(table, Mapping):
             return _align(
                 {(a, b): _read_cell(ms) for a, row in table.items() for b, ms in row.items()}
@@ -119,7 +182,8 @@ def _read_table(table: Any) -> tuple[list[Any], list[list[Any]]]:
     except TypeError, ValueError, AttributeError:
         raise BadArgument(
             f"rtt_ms={table!r}: expected a number, a matrix with a row and a column for each "
-            "member, or a triangle of one with zeros on its diagonal"
+            "member, a triangle of one with zeros on its diagonal, or a list of pairs, each with "
+            "two places and a time"
         ) from None
     return list(range(len(rows))), rows
 
@@ -131,9 +195,9 @@ def _read_frame(frame: Any) -> tuple[list[Any], list[list[Any]]]:
     values = frame.astype(object).where(frame.notna(), None).to_numpy().tolist()
     rows = [[*map(_read_cell, row)] for row in values]
     are_unique = len({*index}) + len({*columns}) == len(index) + len(columns)
-    shared = {*map(_folded, index)} & {*map(_folded, columns)}
+    shared = {*map(_plain, index)} & {*map(_plain, columns)}
     share_names = any(isinstance(label, str) for label in shared)
-    in_place = {a for a, b in zip(map(_folded, index), columns, strict=False) if a == _folded(b)}
+    in_place = {a for a, b in zip(map(_plain, index), columns, strict=False) if a == _plain(b)}
     is_restyled = len(index) == len(columns) and {*index}.isdisjoint(columns)
     if share_names and is_restyled and shared == in_place:  # "Ohio, New York" for "ohio, nyc"
         columns = index
@@ -194,17 +258,31 @@ def _folded(label: Any) -> Any:
     return label.strip().casefold() if isinstance(label, str) else label
 
 
+def _plain(label: Any) -> Any:
+    """A label without case, accents, and whatever separates its words."""
+    if not isinstance(label, str):
+        return label
+    return re.sub(r"[\s_\-\u0300-\u036f]", "", unicodedata.normalize("NFKD", label.casefold()))
+
+
 def _axes(cells: Cells) -> tuple[list[Any], list[Any]]:
     """The labels of the rows, and those of the columns."""
     return [*dict.fromkeys(a for a, _ in cells)], [*dict.fromkeys(b for _, b in cells)]
 
 
 def _with_row_spelling(cells: Cells) -> Cells:
-    """Rename each column whose label differs from its row's only in case or padding."""
+    """Rename each column whose label differs from its row's only in case, spaces or accents."""
     rows, columns = _axes(cells)
-    unmatched = {_folded(a): a for a in rows if a not in columns}
-    renamed = {b: unmatched.pop(_folded(b), b) for b in columns if b not in rows}
+    unmatched = {_plain(a): a for a in rows if a not in columns}
+    renamed = {b: unmatched.pop(_plain(b), b) for b in columns if b not in rows}
     return {(a, renamed.get(b, b)): ms for (a, b), ms in cells.items()}
+
+
+def _with_one_spelling(cells: Cells) -> Cells:
+    """Give each place its first spelling, unless two cells would then be the same."""
+    first = {_plain(label): label for label in reversed([*chain(*_axes(cells))])}
+    renamed = {(first[_plain(a)], first[_plain(b)]): ms for (a, b), ms in cells.items()}
+    return renamed if len(renamed) == len(cells) else cells
 
 
 def _is_nearest_to_itself(cells: Cells, label: Any) -> bool:
@@ -267,11 +345,14 @@ def _check_no_total(cells: Cells, labels: Sequence[Any]) -> None:
 
 
 def _align(cells: Cells) -> tuple[list[Any], list[list[Any]]]:
-    cells = _without_summaries(_with_row_spelling(cells))
-    rows, columns = _axes(cells)
-    labels = list(dict.fromkeys([*rows, *columns]))
+    cells = _without_summaries(_with_one_spelling(_with_row_spelling(cells)))
     _check_spelling(cells)
-    _check_no_total(cells, labels)
+    _check_no_total(cells, [*dict.fromkeys(chain(*_axes(cells)))])
+    return _arrange(cells)
+
+
+def _arrange(cells: Cells) -> tuple[list[Any], list[list[Any]]]:
+    labels = [*dict.fromkeys(chain(*_axes(cells)))]
     names = [member_label(id) for id in range(1, len(labels) + 1)]
     if {*labels} == {*names}:
         labels = names

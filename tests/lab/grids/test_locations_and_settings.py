@@ -83,7 +83,7 @@ def test_a_variant_has_settings_too_and_each_value_has_one_cluster() -> None:
     [
         ({"locations": ["ohio", "lima"]}, "locations has 'lima': .* 'ohio', 'paris', 'tokyo'"),
         ({"locations": 4}, "locations has 4"),
-        ({"locations": []}, "one list of members"),
+        ({"locations": []}, "one list of places"),
         ({"locations": [["ohio"], ["paris"]]}, "not an axis"),
         ({"locations": "all", "clients": 2}, "each of the 3 locations needs a client"),
         ({"conflicts": [0, 2]}, "conflicts=2: expected a fraction"),

@@ -131,11 +131,11 @@ def test_a_sweep_has_the_protocol_arguments_of_an_experiment() -> None:
         "value_bytes",
         "transport",
         "storage",
-        "leader",
+        "down",
         "fault",
     }
     experiment = inspect.signature(Experiment).parameters.keys() - load
-    assert experiment == (AXES.keys() - measuring) | {"backend", "hosts"}
+    assert experiment == (AXES.keys() - measuring - load) | {"backend", "hosts", "locations"}
 
 
 @pytest.mark.parametrize(
@@ -251,7 +251,7 @@ def test_a_bound_applies_only_to_searches(tmp_path: Path) -> None:
 )
 def test_a_useless_bound_is_refused(change: dict[str, object]) -> None:
     with pytest.raises(BadArgument, match="max_p99_ms"):
-        plan_grid({"rate": "auto", "max_p99_ms": 50} | change)
+        plan_grid({"rate": "auto", "max_p99_ms": [50, 100]} | change)
 
 
 def test_rounds_of_an_earlier_method_are_not_extended(tmp_path: Path) -> None:

@@ -130,7 +130,6 @@ def test_an_even_size_is_measured_without_advice(tmp_path: Path) -> None:
     [
         {"rate": [100, "auto"]},
         {"processes": 2},
-        {"max_p99_ms": 5},
         {"value_bytes": [64, 4096]},
         {"transport": "actor"},
         {"storage": "memory"},

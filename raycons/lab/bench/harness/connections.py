@@ -12,6 +12,7 @@ from functools import partial
 from raycons.aio import AsyncCluster
 from raycons.lab.variants.links import Links
 from raycons.lab.variants.located import LocatedTransport
+from raycons.lab.variants.places import nearest_member
 from raycons.runtime.cluster.connection import find_live_members, new_client, transport_to
 from raycons.runtime.member.ray_support.rediscovery import addresses
 from raycons.runtime.state_machines.kv.commands import Range
@@ -43,7 +44,7 @@ async def open_located(
             for home in homes[first : first + MAX_OPENING]:
                 make = partial(LocatedTransport, plain, home=home, links=links) if home else plain
                 client = new_client(spec, None, found, make)
-                client.routing.nearest = home
+                client.routing.nearest = nearest_member(home, links.delays_s)
                 handles.append(await opened.enter_async_context(AsyncCluster(spec, client)))
             await asyncio.gather(*map(open_session, handles[first:]))
         yield handles

@@ -26,6 +26,7 @@ from raycons.lab.bench.suite.plan import NoResult, NotMeasurable, Plan, PlannedC
 from raycons.lab.bench.suite.records import (
     GRID,
     METHOD,
+    NO_QUORUM,
     Case,
     Environment,
     MemoryStore,
@@ -66,6 +67,9 @@ class Measurement(msgspec.Struct, frozen=True):
     client_member: int | None = None
     method: int = 0
     corrected: tuple[str, ...] = ()
+    new_leader: int | None = None
+    seconds: float | None = None
+    unanswered: Mapping[int, int] = {}  # operations without a result, by their location's index
 
 
 class StandaloneCase(PlannedCase, frozen=True, kw_only=True):
@@ -117,7 +121,9 @@ def begin_suite(
         if is_upgrade(held, environment):
             suite = upgrade_folder(records, suite, environment)
         records.begin(suite)
-        for planned in plan.cases:  # a grid may have gained labels, or an inapplicable axis
+        for (
+            planned
+        ) in plan.cases:  # a grid may have gained labels, a budget or an inapplicable axis
             if (result := records.result(planned.case.name)) and result.case != planned.case:
                 records.save(msgspec.structs.replace(result, case=planned.case))
     except OSError as error:
@@ -213,6 +219,8 @@ async def run_rounds(
                 client_member=measured.client_member,
                 method=measured.method,
                 corrected=measured.corrected,
+                new_leader=measured.new_leader,
+                seconds=measured.seconds,
             )
             result = msgspec.structs.replace(result, violation=held.violation or measured.violation)
             records.save(
@@ -226,7 +234,8 @@ async def run_rounds(
             failed.add(name)
             absent = isinstance(error, NotMeasurable)
             if isinstance(error, NoResult):
-                absent = planned.case.is_node  # in a built-in protocol, it is a failure too
+                # In a built-in protocol, any other outcome is a failure too.
+                absent = planned.case.is_node or error.outcome == NO_QUORUM
                 violation = held.violation or error.violation
                 result = msgspec.structs.replace(
                     result, rounds=(), outcome=error.outcome, violation=violation
@@ -247,12 +256,13 @@ def _by_location(case: Case, measured: Measurement) -> dict[str, dict[str, float
             break
         start += step.samples
     samples, locations = measured.samples[start:end], measured.operations["location"][start:end]
-    parts = {name: samples[locations == number] for number, name in enumerate(case.locations)}
-    return {
-        name: {"operations": len(part), **latency_measures(part)}
-        for name, part in parts.items()
-        if len(part)
-    }
+    found: dict[str, dict[str, float]] = {}
+    for number, name in enumerate(case.locations):
+        if len(part := samples[locations == number]):
+            found[name] = {"operations": len(part), **latency_measures(part)}
+            if number in measured.unanswered:
+                found[name]["unanswered"] = measured.unanswered[number]
+    return found
 
 
 def _check_empty(records: ResultStore) -> None:

@@ -9,10 +9,13 @@ import msgspec
 
 from raycons.aio import AsyncCluster
 from raycons.config import WITH_A_LOG, Roles
+from raycons.consensus.configuration import Duty, duties
+from raycons.consensus.quorum import Majority
 from raycons.consensus.shapes import Majorities, shape_of
 from raycons.features.api.arguments import settings_of_start
 from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.suite.plan import PlannedCase
+from raycons.lab.variants.places import Places, place_members
 from raycons.lab.variants.rules import Rules
 from raycons.runtime.cluster.settings import ClusterSettings
 from raycons.runtime.user_code.fingerprint import fingerprint
@@ -33,16 +36,19 @@ class Setup(msgspec.Struct, frozen=True):
     jitter_ms: float = 0.0
     sync_ms: float | None = None
     pre_vote: bool = True
+    members: tuple[str, ...] | None = None  # their places in `rtt_ms`; None: one in each
+    down: tuple[int, ...] = ()  # the members that are killed once the leader is in place
 
     def start(self, *, supervised: bool = True) -> AbstractAsyncContextManager[AsyncCluster]:
         """Start a new cluster, which is destroyed when the context ends."""
         shape = msgspec.structs.replace(self.shape, fault_injection=True)
+        delays_s, ids = self.places.delays_s, range(1, self.settings.size + 1)
         return throwaway_cluster(
             shape,
             "suite",
             variant=self.variant,
             pre_vote=self.pre_vote,
-            rtt_ms=self.rtt_ms,
+            rtt_ms=[[2e3 * delays_s.get((a, b), 0.0) for b in ids] for a in ids],
             jitter_ms=self.jitter_ms,
             sync_ms=self.sync_ms,
             supervised=supervised,
@@ -54,6 +60,26 @@ class Setup(msgspec.Struct, frozen=True):
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", UserWarning)  # its advice is for permanent clusters
             return settings_of_start(**msgspec.structs.asdict(self.shape))[0]
+
+    @property
+    def places(self) -> Places:
+        """Where the members are. Raises BadArgument."""
+        return place_members(self.rtt_ms, self.settings.size, self.members)
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether the members that are not `down` can elect a leader and serve clients."""
+        roles = dict(enumerate(duties(self.shape.roles, self.shape.replicas), 1))
+        up = {id: duty for id, duty in roles.items() if id not in self.down}
+        # A quorum system numbers the acceptors from 1.
+        acceptors = dict(enumerate((id for id, duty in roles.items() if duty.accepts), 1))
+        voters = {number for number, id in acceptors.items() if id in up}
+        quorums = self.shape.quorums or Majority(acceptors)
+        is_elected = self.shape.protocol in WITH_A_LOG and {*self.down}.isdisjoint(
+            self.preferred_leaders[:1]
+        )
+        has_roles = {*up.values()} >= {*roles.values()} - {Duty.PROXY}
+        return has_roles and quorums.chooses(voters) and (is_elected or quorums.prepares(voters))
 
     @property
     def election_timeout_ms(self) -> int:

@@ -25,6 +25,7 @@ from raycons.lab.experiments.workload import RETRY_PAUSE_S, Done, Scheduler, Wor
 from raycons.lab.nodes.host import Reply
 from raycons.lab.nodes.request import Request
 from raycons.lab.variants.links import Link
+from raycons.lab.variants.places import nearest_member
 
 
 @dataclass
@@ -81,7 +82,7 @@ class NodeClient:
     def connected(self, member: ReplicaId) -> None:
         self._connected.add(member)
         self.send(member, Hello(self._number))
-        if member == self.home:
+        if member == nearest_member(self.home, self.delays_s):
             self.prefer(member)
 
     def lost(self, member: ReplicaId) -> None:

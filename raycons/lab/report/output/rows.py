@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from raycons.lab.bench.suite.records import (
     AUTO,
+    OMITTED_DEFAULTS,
     PER_CLIENT,
     PER_PROCESS,
     Case,
@@ -40,6 +41,7 @@ def case_columns(case: Case, broken: Mapping[str, Violation]) -> Row:
         "family": case.family,
         "system": marked_subject(case, broken) if case.is_node else case.subject,
         **case.parameters,
+        **({"max_p99_ms": case.max_p99_ms} if case.max_p99_ms else {}),
         **_load_columns(case),
         **({"pre_vote": False} if "pre_vote" in case.parameters else {}),
         **_leader_label(case, case.parameters.get("leader")),
@@ -71,6 +73,8 @@ def round_rows(results: Sequence[Result]) -> list[Row]:
                 row["round"] = number
                 row |= {names.get(name, name): value for name, value in part.figures.items()}
                 row |= {name: result.settings[name] for name in SETTINGS if name in result.settings}
+                if taken.seconds:
+                    row["seconds"] = taken.seconds
                 if isinstance(part, RateStep):
                     row |= _step_columns(taken, part)
                 elif (rate := row.get("rate")) and "offered" in row:
@@ -80,6 +84,9 @@ def round_rows(results: Sequence[Result]) -> list[Row]:
                 if taken.leader is not None:
                     row |= {"leader": taken.leader, "leader_changed": taken.leader_changed}
                     row |= _leader_label(result.case, taken.leader)
+                if taken.new_leader is not None:
+                    row["new_leader"] = taken.new_leader
+                    row |= _leader_label(result.case, taken.new_leader, "new_leader_label")
                 row |= _location_columns(result.case, taken, part)
                 if taken.linearizable is not None:
                     row["linearizable"] = taken.linearizable
@@ -108,13 +115,14 @@ def to_csv(results: Sequence[Result]) -> str:
 def _omitted_columns(case: Case, varied: set[str]) -> Row:
     """The defaults of the parameters that only other cases state, unless they do not apply."""
     defaults: Row = {"quorums": "majority", "raft": "default", "pre_vote": True, "jitter_ms": 0.0}
+    defaults |= {name: OMITTED_DEFAULTS[name] for name in ("members", "down", "read_level")}
     ignored = set(case.inapplicable) - (set() if case.is_node else {"quorums"})  # Raft has those
     return {name: value for name, value in defaults.items() if name in varied - ignored}
 
 
-def _leader_label(case: Case, leader: Value | None) -> Row:
+def _leader_label(case: Case, leader: Value | None, column: str = "leader_label") -> Row:
     if isinstance(leader, int) and leader <= len(case.labels):
-        return {"leader_label": case.labels[leader - 1]}
+        return {column: case.labels[leader - 1]}
     return {}
 
 

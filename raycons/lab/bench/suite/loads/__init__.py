@@ -2,6 +2,7 @@
 
 cases       the loads of each profile
 clusters    runs the loads on real clusters
+lost_places kills the members of one place before a load
 measuring   measures one load, with its costs and its bottleneck
 search      searches for the highest sustained rate
 placement   decides how many processes run the clients, and on which nodes

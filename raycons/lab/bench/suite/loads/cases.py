@@ -8,14 +8,23 @@ from collections.abc import Hashable, Iterable, Iterator
 
 import msgspec
 
+from raycons.features.kv.handle import Level
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.loads.placement import MAX_PROCESSES
 from raycons.lab.bench.suite.loads.search import USUAL_LONG_RUNS, USUAL_SHORT_RUNS
 from raycons.lab.bench.suite.loads.table import RECORDS
 from raycons.lab.bench.suite.loads.ycsb import CORE_WORKLOADS, OperationMix
 from raycons.lab.bench.suite.plan import PlannedCase
-from raycons.lab.bench.suite.records import AUTO, CONFIRMATION_FACTOR, PER_CLIENT, Case, Family
+from raycons.lab.bench.suite.records import (
+    AUTO,
+    CONFIRMATION_FACTOR,
+    NO_LOCATION,
+    PER_CLIENT,
+    Case,
+    Family,
+)
 from raycons.lab.bench.suite.setups import ClusterCase, Setup, compared_shapes
+from raycons.lab.variants.places import take_turns
 
 WRITE = OperationMix(update=1.0, distribution="uniform")
 READ = OperationMix(read=1.0, distribution="uniform")
@@ -46,9 +55,17 @@ class LoadCase(ClusterCase, frozen=True, kw_only=True):
     warm_up_s: float = 0.5
     slices: int = 1  # the demo splits a round into time slices, each with its own warm-up
     max_p99_ms: float | None = None  # of a search
-    # The members next to the clients. Both clients and connections take them in turn.
-    locations: tuple[int, ...] = ()
+    locations: tuple[int, ...] = ()  # the home of each of `Case.locations`
+    read_level: Level = "linearizable"
+    min_samples: int = 0  # a simulation runs on until each location has so many
     conflicts: float | None = None  # the share of operations on the hot key; see `Experiment`
+
+    @property
+    def client_locations(self) -> list[int]:
+        """Each client's index in `locations`. Connections are where the first clients are."""
+        if not self.locations:
+            return [NO_LOCATION] * self.clients
+        return take_turns(self.case.weights or [1.0] * len(self.locations), self.clients)
 
     @property
     def searches_rate(self) -> bool:

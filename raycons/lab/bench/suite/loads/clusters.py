@@ -18,6 +18,7 @@ from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.failures import failure_reason
 from raycons.lab.bench.suite.leaders import current_leader, place_leader
 from raycons.lab.bench.suite.loads.cases import LoadCase
+from raycons.lab.bench.suite.loads.lost_places import check_quorum, lose_place
 from raycons.lab.bench.suite.loads.measuring import measure_load, pool_closed_loops
 from raycons.lab.bench.suite.loads.processes import ClientProcessPool
 from raycons.lab.bench.suite.loads.search import search_rates
@@ -39,6 +40,7 @@ class _Target:
     def __init__(self, cluster: AsyncCluster, processes: ClientProcessPool) -> None:
         self.cluster = cluster
         self.processes = processes
+        self.former_leaders: list[int | None] = []  # one, after the loss of a place
         self._tables: dict[int, RecordTable] = {}
 
     async def table(self, value_bytes: int) -> RecordTable:
@@ -71,14 +73,19 @@ class LoadRunner(contextlib.AsyncExitStack):
         Raises the errors of a cluster's start and of operations, and ClusterError if no operation
         completed in time.
         """
+        check_quorum(planned)
         target = await self._target(planned)
         cluster, setup = target.cluster, planned.setup
+        if setup.down and not target.former_leaders:
+            target.former_leaders.append(await place_leader(cluster, setup))
+            await lose_place(cluster, setup)
         table = await target.table(planned.value_bytes)
-        leaders = [await place_leader(cluster, setup)]  # before the clients connect to it
+        settle = current_leader if setup.down else place_leader
+        leaders = [await settle(cluster, setup)]  # before the clients connect to it
 
         async def measure_at(rate: float, seconds: float) -> Measurement:
             if leaders[-1] != leaders[0]:  # an overload has deposed it
-                await place_leader(cluster, setup)
+                await settle(cluster, setup)
             load = replace(planned, seconds=seconds)
             measured = await measure_load(cluster, target.processes, load, rate)
             leaders.append(await current_leader(cluster, setup))
@@ -92,7 +99,12 @@ class LoadRunner(contextlib.AsyncExitStack):
                 measured = await search_rates(measure_at, planned.seconds, planned.max_p99_ms)
             else:
                 measured = await measure_at(planned.operations_per_second, planned.seconds)
-        return replace(measured, leader=leaders[0], leader_changed=len({*leaders} - {None}) > 1)
+        return replace(
+            measured,
+            leader=[*target.former_leaders, *leaders][0],
+            new_leader=leaders[0] if "down" in planned.case.parameters else None,
+            leader_changed=len({*leaders} - {None}) > 1,
+        )
 
     @contextlib.asynccontextmanager
     async def connected(
@@ -148,7 +160,7 @@ class LoadRunner(contextlib.AsyncExitStack):
             return await self._shared_target(planned.shape)
         if setup not in self._dedicated:
             # Within a round, only a killed member without a disk needs a replacement.
-            supervised = setup.shape.storage == "memory"
+            supervised = setup.shape.storage == "memory" and not setup.down
             self._dedicated[setup] = await self._start(setup, self._until_release, supervised)
         return self._dedicated[setup]
 

@@ -42,7 +42,8 @@ from raycons.lab.bench.suite.nodes import probe_all
 from raycons.lab.bench.suite.probes import Probe
 from raycons.lab.bench.suite.records import NO_LOCATION, OPERATION, Operations
 from raycons.lab.bench.suite.survey import NodeSurvey
-from raycons.lab.variants.links import Links, one_way_delays
+from raycons.lab.variants.links import Links
+from raycons.lab.variants.places import share_connections
 
 MAX_IN_FLIGHT_BYTES = 256 * MIB
 BACKGROUND_LOOP_S = 60.0  # an open loop is repeated until the trials end
@@ -71,7 +72,8 @@ def _clients_of(planned: LoadCase, number: int, count: int) -> Sequence[int]:
     """The numbers of a process's clients. One with a location needs a connection there."""
     if not planned.locations:
         return range(number, planned.clients, count)
-    return [n for n in range(planned.clients) if n % planned.connections % count == number]
+    connections = share_connections(planned.client_locations, planned.connections)
+    return [client for client, used in enumerate(connections) if used % count == number]
 
 
 def _split(planned: LoadCase, number: int, count: int) -> float:
@@ -87,8 +89,8 @@ def _connect(
     """Open the connections of a load that have these numbers."""
     if not (places := planned.locations):
         return open_connections(cluster, len(numbers))
-    links = Links(one_way_delays(planned.setup.rtt_ms, planned.setup.settings.size))
-    return open_located(cluster, [places[n % len(places)] for n in numbers], links)
+    links, turns = Links(planned.setup.places.delays_s), planned.client_locations
+    return open_located(cluster, [places[turns[n]] for n in numbers], links)
 
 
 class ClientProcess:
@@ -107,10 +109,13 @@ class ClientProcess:
         self._handles = handles = await self._opened.enter_async_context(
             _connect(self._cluster, planned, range(number, planned.connections, count))
         )
-        table = RecordTable(self._cluster.kv(), share.value_bytes)
+        table = RecordTable(self._cluster.kv(), share.value_bytes, share.read_level)
         table.use_existing()
         self._is_read = drawn_reads(share.mix, seed)
         clients = dict(zip(_clients_of(planned, number, count), itertools.cycle(handles)))
+        if planned.locations:
+            used = share_connections(planned.client_locations, planned.connections)
+            clients = {client: handles[used[client] // count] for client in clients}
         if (conflicts := planned.conflicts) is not None:
             self._operations = table.conflicting_operations(share.mix, seed, conflicts, clients)
         else:
@@ -118,7 +123,7 @@ class ClientProcess:
             self._operations = table.operations(share.mix, seed, users)
         self._locations = np.full(len(self._operations), NO_LOCATION)
         if planned.locations:
-            self._locations = np.array([*clients]) % len(planned.locations)
+            self._locations = np.array(planned.client_locations)[[*clients]]
         self._split = _split(planned, number, count)
         self._max_in_flight = min(MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES // max(share.value_bytes, 1))
 

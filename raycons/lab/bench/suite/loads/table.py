@@ -10,7 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 from raycons.aio import AsyncCluster
-from raycons.features.kv.handle import AsyncKv
+from raycons.features.kv.handle import AsyncKv, Level
 from raycons.lab.bench.harness.workload import Operation
 from raycons.lab.bench.suite.loads.ycsb import KINDS, OperationMix, OperationSequence, draw
 
@@ -31,8 +31,8 @@ def _draw(mix: OperationMix, seed: int) -> OperationSequence:
 class RecordTable:
     """One cluster's records with values of one size."""
 
-    def __init__(self, kv: AsyncKv[bytes], value_bytes: int) -> None:
-        self._kv = kv
+    def __init__(self, kv: AsyncKv[bytes], value_bytes: int, level: Level = "linearizable") -> None:
+        self._kv, self._level = kv, level
         self._value = os.urandom(value_bytes)
         self._prefix = b"suite/%d/" % value_bytes
         self._end = b"suite/%d0" % value_bytes  # "0" follows "/"
@@ -66,7 +66,7 @@ class RecordTable:
             key = keys[-1 - records[at] if newest_first else records[at]]
             match kinds[at]:
                 case "read":
-                    return kv.get(key)
+                    return kv.get(key, level=self._level)
                 case "update":
                     return kv.put(key, value)
                 case "scan":
@@ -91,7 +91,7 @@ class RecordTable:
         def operation(kv: AsyncKv[bytes], own: bytes, number: int) -> Awaitable[object]:
             at = number % OPERATIONS_PER_ROUND
             key = hot if is_hot[at] else own
-            return kv.get(key) if is_read[at] else kv.put(key, value)
+            return kv.get(key, level=self._level) if is_read[at] else kv.put(key, value)
 
         return [partial(operation, it.kv(), self._key(1 + n)) for n, it in clients.items()]
 
