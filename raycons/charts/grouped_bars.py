@@ -1,4 +1,4 @@
-"""A plot with upright bars, in which several series stand side by side for each category."""
+"""Plots with bars, in which several series stand side by side for each category."""
 
 import html
 from collections.abc import Sequence
@@ -13,6 +13,8 @@ from raycons.charts.plot import (
     Line,
     Scale,
     Style,
+    bar_name,
+    budget_line,
     scale,
     styles,
     svg_element,
@@ -22,6 +24,7 @@ from raycons.charts.plot import (
 from raycons.charts.units import AxisText, axis_text
 
 GROUP_WIDTH = 0.8  # as a share of the distance between two categories
+NAME_HEIGHT, ROW_HEIGHT = 22, 15  # in `grouped_rows`, of a category's name and of a bar
 
 
 def grouped_bars(
@@ -30,9 +33,8 @@ def grouped_bars(
     y_title: str,
     series: Sequence[Line],
     categories: Sequence[str],
-    covers: Sequence[float] = (),
 ) -> str:
-    """Draw a bar for each known point, with its spread. The y axis is linear and includes zero.
+    """Draw an upright bar for each known point, with its spread. The y axis includes zero.
 
     Args:
         title: the beginning of the text alternative.
@@ -40,12 +42,11 @@ def grouped_bars(
         y_title: the title of the y axis, with its unit.
         series: the `x` of each point is an index into `categories`.
         categories: the names of the groups.
-        covers: values that the y axis includes, so that several plots share a scale.
     """
     known = [[point for point in line.points if point.is_known] for line in series]
     reach = [value for points in known for it in points for value in (it.y, it.low, it.high)]
     xs = Scale(-0.5, max(len(categories), 1) - 0.5, False, LEFT, WIDTH - RIGHT)
-    ys = scale([0.0, *covers, *reach], HEIGHT - BOTTOM, TOP + 14)
+    ys = scale([0.0, *reach], HEIGHT - BOTTOM, TOP + 14)
     y_text = axis_text(y_title, [ys.least, ys.most])
     x_text = AxisText(x_title, categories=categories)
     drawn = [
@@ -67,6 +68,42 @@ def grouped_bars(
                 f'<path class="spread" d="{spread}"/></g>'
             )
     return svg_element(f"{title}. {y_text.title}, by {x_title}. {'; '.join(told)}.", HEIGHT, drawn)
+
+
+def grouped_rows(
+    title: str,
+    value_title: str,
+    series: Sequence[Line],
+    categories: Sequence[str],
+    covers: Sequence[float] = (),
+    budget: float | None = None,
+) -> str:
+    """As `grouped_bars`, but on its side, so that any number of long names fits.
+
+    The axis includes `covers`, so that several plots share a scale. A line marks the `budget`.
+    """
+    group = NAME_HEIGHT + ROW_HEIGHT * len(series)
+    height = group * len(categories) + BOTTOM + 4
+    reach = [max(point.y, point.high) for line in series for point in line.points]
+    xs = scale([0.0, budget or 0.0, *covers, *reach], 8.0, WIDTH - 66.0)
+    text = axis_text(value_title, [xs.most])
+    drawn = [*ticks_below(xs, height, text, 0), *budget_line(xs, height, text, budget)]
+    drawn += (bar_name(name, group * number + 16) for number, name in enumerate(categories))
+    told = []
+    for place, (line, style) in enumerate(zip(series, styles(series), strict=True)):
+        values = (f"{categories[round(it.x)]} {text.value(it.y)}" for it in line.points)
+        told.append(f"{line.name}: {', '.join(values) or 'no values'}")
+        for point in line.points:
+            y = group * point.x + NAME_HEIGHT + ROW_HEIGHT * place
+            spread = f"M{xs.at(point.low):.1f} {y + 5}H{xs.at(point.high):.1f}"
+            drawn.append(
+                f'<g class="s{style.color}"><title>{html.escape(f"{line.name}: {point.hint}")}'
+                f"</title>{_bar(style, xs.begin, y, xs.at(point.y) - xs.begin, ROW_HEIGHT - 4)}"
+                f'<path class="spread" d="{spread}"/>'
+                f'<text x="{xs.at(max(point.y, point.high)) + 5:.1f}" y="{y + 10}">'
+                f"{text.value(point.y)}</text></g>"
+            )
+    return svg_element(f"{title}. {text.title}. {'; '.join(told)}.", height, drawn)
 
 
 def bar_mark(style: Style) -> str:

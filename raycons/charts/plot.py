@@ -240,6 +240,7 @@ def bars(
     origin: float = 0.0,
     covers: Sequence[float] = (),
     colors: Sequence[int] = (),
+    budget: float | None = None,
 ) -> str:
     """A plot with a bar for each value and its spread.
 
@@ -253,23 +254,25 @@ def bars(
             that 0.5 and 2 have the same distance from it.
         covers: values that the axis includes, so that several plots share a scale.
         colors: that of each row; by default, all have the first one.
+        budget: a limit to mark with a line.
     """
     height = BAR * len(rows) + BOTTOM + 4
     known = [row for row in rows if row.is_known]
-    values = [origin, *covers, *(value for row in known for value in (row.x, row.low, row.high))]
+    values = [origin, budget or origin, *covers]
+    values += (value for row in known for value in (row.x, row.low, row.high))
     ends = 8.0, WIDTH - 76.0
     if origin:
         xs = Scale(_round_down(min(values)), _round_up(max(values) * 1.01), True, *ends)
     else:
         xs = _linear(0.0, max(values), *ends)
     text = axis_text(x_title, [xs.most])
-    drawn = [*ticks_below(xs, height, text, 0)]
+    drawn = [*ticks_below(xs, height, text, 0), *budget_line(xs, height, text, budget)]
     begin = xs.at(origin)
     for number, (row, name) in enumerate(zip(rows, names, strict=True)):
         y = BAR * number + 16
         if not row.is_known:
             words = f'<text class="missing" x="8" y="{y + 15}">{html.escape(row.hint)}</text>'
-            drawn += _bar_name(name, y), words
+            drawn += bar_name(name, y), words
             continue
         x = xs.at(row.x)
         drawn.append(
@@ -277,7 +280,7 @@ def bars(
             f'<rect class="fill bar" x="{min(begin, x):.1f}" y="{y + 5}" height="10"'
             f' width="{max(abs(x - begin), 1):.1f}"/>'
             f'<path class="spread" d="M{xs.at(row.low):.1f} {y + 10}H{xs.at(row.high):.1f}"/>'
-            f"{_bar_name(name, y)}"
+            f"{bar_name(name, y)}"
             f'<text class="value" x="{xs.at(max(row.high, row.x, origin)) + 6:.1f}" y="{y + 14}">'
             f"{text.value(row.x)}</text></g>"
         )
@@ -312,7 +315,7 @@ def stacked_bars(
     drawn = [*ticks_below(xs, height, text, 0)]
     for place, (row, name) in enumerate(zip(rows, names, strict=True)):
         y = BAR * place + 16
-        drawn.append(_bar_name(name, y))
+        drawn.append(bar_name(name, y))
         end = 0.0
         for number, (part, length) in enumerate(zip(parts, row, strict=True)):
             begin, end = end, end + length
@@ -336,11 +339,19 @@ def legend_mark(style: Style, *, marked: bool = True, faint: bool = False) -> st
     return f'<svg class="key s{style.color}" viewBox="0 0 30 14" aria-hidden="true">{sample}</svg>'
 
 
-def _bar_name(name: str, y: int) -> str:
+def bar_name(name: str, y: int) -> str:
     """The name above a bar; a long one gets a smaller font, so that it is not clipped."""
     size = (WIDTH - 16) / (LETTER_WIDTH * max(len(name), 1))
     style = f' style="font-size: {min(size, 12):.1f}px"' if size < 14 else ""
     return f'<text class="name" x="8" y="{y}"{style}>{html.escape(name)}</text>'
+
+
+def budget_line(xs: Scale, height: int, text: AxisText, budget: float | None) -> Iterator[str]:
+    """A vertical line at a limit, if there is one. Its label is beside the title of the axis."""
+    if budget is not None:
+        yield f'<path class="moment" d="M{xs.at(budget):.1f} 0V{height - BOTTOM}"/>'
+        yield f'<path class="moment" d="M8 {height - 12}h24"/>'
+        yield f'<text class="title" x="38" y="{height - 8}">budget: {text.value(budget)}</text>'
 
 
 def svg_element(told: str, height: int, drawn: Sequence[str]) -> str:

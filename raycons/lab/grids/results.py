@@ -11,11 +11,13 @@ import numpy as np
 from raycons.lab.bench.harness.job_files import keep_for_download
 from raycons.lab.bench.suite.records import Case, Family, Operations, Result, ResultStore, Samples
 from raycons.lab.report.analysis.labeling import labeled
+from raycons.lab.report.analysis.ranking import rankings
 from raycons.lab.report.analysis.violations import violations
 from raycons.lab.report.content.sections import failures_table, outcome_details
 from raycons.lab.report.first_screen.headlines import completeness
 from raycons.lab.report.loading import read
 from raycons.lab.report.output.page import notebook_view
+from raycons.lab.report.output.ranking_rows import ranking_rows
 from raycons.lab.report.output.rows import Row, case_columns, rate_columns, round_rows
 from raycons.lab.report.writing import Report, write
 
@@ -29,7 +31,7 @@ SAMPLE_COLUMNS: dict[Family, str | None] = {
 
 
 class Results:
-    """The measurements in a folder. A notebook displays their comparison and its charts."""
+    """The measurements in a folder. A notebook displays their ranking, comparison and charts."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         self.path = Path(path).expanduser().absolute()
@@ -43,6 +45,27 @@ class Results:
         """Explanations of why cases could not be measured."""
         results = labeled(self._reading).results
         return failures_table(results) + outcome_details([it for it in results if not it.absent])
+
+    def ranking(self) -> Any:
+        """Return a DataFrame with one row per setup, best first.
+
+        A setup is a combination without its `down` and `fault`. Workloads that differ, such as two
+        values of `conflicts`, are ranked apart and follow each other. Setups within each other's
+        noise share a `rank`.
+
+        The ranking goes by `worst_p99_ms`: the p99 of the `worst_location`, with the place
+        `worst_down` lost. `new_leader` took over if that place had the leader. `intact_p99_ms` is
+        the worst p99 with nothing down, and `within_budget` says whether the setup has shown that
+        it holds `max_p99_ms`. `failover_ms` is the median after the slowest kind of fault.
+
+        A rate search ranks by `operations_per_second`, and so does a closed loop on Ray without
+        `locations` or `max_p99_ms`. A sweep with only faults ranks by `failover_ms`.
+
+        A setup has a `problem` instead of a rank if one of its cases failed, lost its quorum, left
+        operations unanswered, has too few samples or is unfinished, or if its protocol is unsafe.
+        """
+        frame = _pandas().DataFrame(ranking_rows(rankings(labeled(self._reading))))
+        return frame.astype({"rank": "Int64"}) if len(frame) else frame
 
     def to_pandas(self) -> Any:
         """Return a DataFrame with one row per combination and round.

@@ -1,12 +1,15 @@
 """Reads the records of a benchmark suite, even if some of them are damaged."""
 
 import os
+from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+import numpy as np
 from msgspec.structs import replace
 
 from raycons.errors import BadArgument
+from raycons.lab.bench.measures import PERCENTILES
 from raycons.lab.bench.suite.failures import explain
 from raycons.lab.bench.suite.records import (
     GRID,
@@ -57,6 +60,8 @@ class LoadedSuite(NamedTuple):
     samples: dict[str, dict[str, Samples]]
     problems: list[str]  # what is unreadable, and what to do about it
     has_old_measures: bool = False  # see `OLD_MEASURES`
+    # Of closed loops with several locations, by case and round; see `analysis.locations`.
+    weighted_percentiles: Mapping[str, Mapping[str, Mapping[str, float]]] = {}
 
     @property
     def is_grid(self) -> bool:
@@ -78,14 +83,13 @@ class LoadedSuite(NamedTuple):
         """The version of the measuring method; None if it is unknown."""
         return None if self.suite is None else self.suite.method
 
-    def latencies(self, result: Result) -> dict[str, Samples]:
-        """Read the samples of a load, by round. If they are damaged, add that to `problems`."""
+    def latencies(self, result: Result) -> dict[str, tuple[Samples, Samples | None]]:
+        """Read the samples of a load and their weights, by round. Damage is added to `problems`."""
         try:
-            samples = ResultStore(self.path).samples(result.case.name)
+            return _latencies(result, ResultStore(self.path))
         except BadArgument as error:
             self.problems.extend({str(error)} - {*self.problems})
             return {}
-        return {number: it for number, it in samples.items() if int(number) < len(result.rounds)}
 
 
 def read(path: str | os.PathLike[str]) -> LoadedSuite:
@@ -108,6 +112,7 @@ def read(path: str | os.PathLike[str]) -> LoadedSuite:
     names = suite.rounds if suite is not None else _cases_on_disk(directory)
     results: list[Result] = []
     samples: dict[str, dict[str, Samples]] = {}
+    percentiles: dict[str, dict[str, dict[str, float]]] = {}
     is_old = False
     for name in names:
         try:
@@ -119,6 +124,9 @@ def read(path: str | os.PathLike[str]) -> LoadedSuite:
             results[-1] = with_statistics(results[-1], records)
             if result.case.family in PLOTTED_FAMILIES:
                 samples[name] = records.samples(name)
+            elif result.case.family == "throughput" and result.case.locations[1:]:
+                rounds = _latencies(result, records).items()
+                percentiles[name] = {number: _percentiles(*it) for number, it in rounds}
         except ValueError as error:  # a damaged file, or a plan with an invalid name
             problems.append(str(error))
     if not results:
@@ -133,7 +141,28 @@ def read(path: str | os.PathLike[str]) -> LoadedSuite:
             f"{directory / SUITE} is missing, so the plan and the properties of the host are "
             "unknown"
         )
-    return LoadedSuite(directory, suite, results, samples, problems, is_old)
+    return LoadedSuite(directory, suite, results, samples, problems, is_old, percentiles)
+
+
+def _latencies(result: Result, records: ResultStore) -> dict[str, tuple[Samples, Samples | None]]:
+    """With these weights, each location counts as much as its clients. None: all are equal."""
+    case, found = result.case, {}
+    operations = records.operations(case.name) if case.locations[1:] else {}
+    for number, times_s in records.samples(case.name).items():
+        weights = None
+        if number in operations:
+            places = operations[number]["location"]
+            clients = np.array([*case.clients_by_location.values()])
+            weights = clients[places] / np.bincount(places)[places]
+        if int(number) < len(result.rounds) and len(times_s):
+            found[number] = times_s, weights
+    return found
+
+
+def _percentiles(times_s: Samples, weights: Samples | None) -> dict[str, float]:
+    percents = [*PERCENTILES.values()]
+    values_s = np.percentile(times_s, percents, weights=weights, method="inverted_cdf")
+    return dict(zip(PERCENTILES, np.round(1e3 * values_s, 3).tolist(), strict=True))
 
 
 def _upgrade(result: Result) -> Result:

@@ -93,9 +93,8 @@ def test_settings_and_conflicts_are_axes_but_locations_are_not(spread: Results) 
     assert "Only Leaderless: batch=16." in summary
     assert "spread evenly over ohio, paris and =1+1." in summary
     cards, pictures, *_ = highlights(labeled(read(spread.path)))
-    assert all("0 % conflicts" in card.name for card in cards)
+    assert not cards, "the ranking replaces them"
     titles = [picture.title for picture in pictures]
-    assert titles[:2] == ["Median latency by location", "p99 latency by location"]
     assert "Median latency against linger_s" in titles
     tail = pictures[titles.index("p99 latency against conflict share")]
     assert re.findall(r">(\d+) %</text>", tail.svg) == ["0", "2", "100"]

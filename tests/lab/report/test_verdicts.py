@@ -157,7 +157,7 @@ def test_an_untrusted_notebook_keeps_a_chart_and_the_table(tmp_path: Path) -> No
     for shown in results, results.report(), load(run(tmp_path / "suite", 1)):
         kept = re.sub(r"(?s)<(iframe|style)\b.*?</\1>", "", shown._repr_html_())
         assert '<img src="data:image/svg+xml' in kept
-        assert re.search("<td>(5 replicas|64 clients)</td><td>[0-9]", kept)
+        assert re.search("<td>(1. Raft, 5 replicas|64 clients)</td><td>[0-9]", kept)
 
 
 def edit(folder: Path | str, **fields: Any) -> None:

@@ -18,6 +18,8 @@ results, and a resumed one only needs the missing rounds.
 
 import contextlib
 import fcntl
+import hashlib
+import json
 import os
 import re
 import statistics
@@ -314,6 +316,11 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
         """A figure divided by that of another case, round by round."""
         rounds = zip(self.values(figure), other.values(figure), strict=True)
         return spread([ours / theirs for ours, theirs in rounds], digits)
+
+
+def case_digest(parameters: Mapping[str, str | int | float]) -> str:
+    """The end of the name of a grid's case."""
+    return hashlib.sha256(json.dumps(parameters, sort_keys=True).encode()).hexdigest()[:8]
 
 
 def is_comparable(before: Result, after: Result, figure: str) -> bool:

@@ -3,6 +3,8 @@
 labeling           names the cases for a reader
 violations         finds the protocols that broke a safety property
 lower_bounds       finds the latencies that are only lower bounds
+locations          the latency at one location, and weighted over all
+ranking            orders the setups of each workload
 searches           makes searches for the highest rate comparable
 paired             decides whether two cases differ, round by round
 differences        finds what differs along each axis

@@ -18,7 +18,15 @@ from raycons.lab.report.analysis.paired import (
 )
 from raycons.lab.report.analysis.searches import THROUGHPUT, common_rate_text, is_search
 from raycons.lab.report.analysis.violations import MARK
-from raycons.lab.report.content.overview import ANY, Column, Row, axes, compared, coordinates
+from raycons.lab.report.content.overview import (
+    ANY,
+    Column,
+    Row,
+    axes,
+    compared,
+    coordinates,
+    varies_places,
+)
 from raycons.lab.report.elements.formatting import remark
 from raycons.lab.report.loading import LoadedSuite
 from raycons.util.formatting import format_number
@@ -44,6 +52,8 @@ class Difference(NamedTuple):
 
 def differences(reading: LoadedSuite) -> list[Difference]:
     """Compare each value of each axis with the first one."""
+    if varies_places(reading):
+        return []
     rows, columns = compared(reading)
     pairs: dict[str, list[tuple[Row, Row]]] = {}
     measured = [row for row in rows if any(it.rounds or it.outcome for it in row.values())]

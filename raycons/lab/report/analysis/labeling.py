@@ -3,7 +3,7 @@
 A leader gets the name of its region, a matrix of round trips becomes the name of a table, and a
 protocol that violated safety carries that in its name. So every chart and table that names a case
 shows these. Parameters that all cases share are noted, so that captions can leave them out.
-Each protocol gets its color here, and each uneven comparison its remark.
+Each protocol gets its color here, each uneven comparison its remark, and each location its weight.
 """
 
 from collections.abc import Mapping, Sequence
@@ -12,6 +12,7 @@ from msgspec.structs import asdict, replace
 
 from raycons.charts.plot import MAX_SERIES
 from raycons.lab.bench.suite.records import OMITTED_DEFAULTS, Case, Result
+from raycons.lab.report.analysis.locations import weighted
 from raycons.lab.report.analysis.searches import THROUGHPUT
 from raycons.lab.report.analysis.violations import marked_subject, protocol_name, violations
 from raycons.lab.report.content.peers import OWN_PREFIX
@@ -71,7 +72,7 @@ def labeled(reading: LoadedSuite) -> LoadedSuite:
             remarks=remarks(result, reading.results),
         )
         results.append(replace(result, case=own))
-    return reading._replace(results=results)
+    return weighted(reading._replace(results=results))
 
 
 def matrices(results: Sequence[Result]) -> dict[Matrix, str]:
@@ -82,7 +83,7 @@ def matrices(results: Sequence[Result]) -> dict[Matrix, str]:
 
 def _matrix(case: Case) -> Matrix | None:
     rtt_ms = case.parameters.get("rtt_ms")
-    return (rtt_ms, case.labels) if isinstance(rtt_ms, str) else None
+    return (rtt_ms, case.places or case.labels) if isinstance(rtt_ms, str) else None
 
 
 def _named_values(case: Case, tables: Mapping[Matrix, str]) -> dict[str, Value]:

@@ -57,6 +57,15 @@ def figure_spread(result: Result, figure: str) -> Spread:
     return spread(result.values(figure))._replace(median=result.value(figure))
 
 
+def differ(old: Spread, new: Spread, *, is_simulated: bool) -> bool:
+    """Whether two figures meet conditions 2 to 4."""
+    change = abs(new.median - old.median)
+    apart = new.min > old.max or new.max < old.min
+    noise = max(old.max - old.min, new.max - new.min)
+    least = MIN_SIMULATED_CHANGE if is_simulated else MIN_CHANGE
+    return apart and change > noise and change >= least * abs(old.median)
+
+
 def compare_rounds(
     before: Sequence[float],
     after: Sequence[float],
@@ -74,11 +83,7 @@ def compare_rounds(
     if min(len(before), len(after)) < MIN_ROUNDS:
         return Significance.UNKNOWN
     old, new = spread(before), spread(after)
-    change = abs(new.median - old.median)
-    apart = new.min > old.max or new.max < old.min
-    noise = max(old.max - old.min, new.max - new.min)
-    least = MIN_SIMULATED_CHANGE if is_simulated else MIN_CHANGE
-    if not apart or change <= noise or change < least * abs(old.median):
+    if not differ(old, new, is_simulated=is_simulated):
         return Significance.SAME
     rose = new.median > old.median
     return Significance.BETTER if rose == more_is_better else Significance.WORSE

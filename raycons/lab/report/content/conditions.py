@@ -4,14 +4,17 @@ import statistics
 from collections.abc import Iterator, Sequence
 
 from raycons.lab.bench.suite.records import NodeUse, Result
+from raycons.lab.bench.suite.statistics import MIN_SAMPLES
 from raycons.lab.report.analysis.lower_bounds import LOSSES
 from raycons.lab.report.analysis.searches import THROUGHPUT, is_search
 from raycons.lab.report.analysis.violations import protocol_name, violations
 from raycons.lab.report.elements.formatting import (
+    FEW_SAMPLES,
     format_parameter,
     format_parameters,
     listed,
     member_name,
+    missing_reason,
     own_parameters,
     with_spread,
 )
@@ -46,8 +49,8 @@ def distortions(reading: LoadedSuite) -> list[str]:
 
 
 def caveats(reading: LoadedSuite) -> list[str]:
-    """Notes on unchecked protocols, shared cores and a `Node`'s throughput, for the top."""
-    notes = [*_unchecked(reading.results)]
+    """Notes on unchecked protocols, missing values, shared cores and a `Node`'s throughput."""
+    notes = [*_unchecked(reading.results), *_without_p99(reading)]
     if reading.is_simulated:
         return notes
     if facts := "; ".join(_shared_cores(reading)):
@@ -58,6 +61,17 @@ def caveats(reading: LoadedSuite) -> list[str]:
     if any(one.case.is_node and one.values(THROUGHPUT) for one in reading.results):
         notes.append(NODE_THROUGHPUT)
     return notes
+
+
+def _without_p99(reading: LoadedSuite) -> Iterator[str]:
+    lacking = [it for it in reading.results if missing_reason(it, "p99_ms") == FEW_SAMPLES]
+    if lacking and reading.is_grid:
+        protocols = listed(dict.fromkeys(protocol_name(result.case) for result in lacking))
+        yield (
+            f"The p99 is missing in {len(lacking)} of {len(reading.results)} cases ({protocols}),"
+            f" because a round finished fewer than {MIN_SAMPLES['p99_ms']} operations. Slow cases"
+            " finish the fewest. Raise seconds= or clients=."
+        )
 
 
 def _unchecked(results: Sequence[Result]) -> Iterator[str]:

@@ -1,80 +1,62 @@
 """The latency at each location of the clients, and the distribution of all latencies."""
 
-import math
 from collections.abc import Iterator, Sequence
 
-from msgspec.structs import replace
+import numpy as np
 
-from raycons.charts.grouped_bars import bar_mark, grouped_bars
-from raycons.charts.plot import Line, Point, styles
+from raycons.charts.grouped_bars import bar_mark, grouped_rows
+from raycons.charts.plot import MAX_SERIES, Line, Point, styles
 from raycons.lab.bench.suite.records import Case, Result
 from raycons.lab.bench.suite.statistics import MIN_SAMPLES
+from raycons.lab.report.analysis.locations import at_location
 from raycons.lab.report.analysis.lower_bounds import bound_notes, is_lower_bound
 from raycons.lab.report.analysis.noise import figure_spread
+from raycons.lab.report.analysis.ranking import Ranking, rankings
 from raycons.lab.report.analysis.searches import is_search
-from raycons.lab.report.elements.curves import cumulative, line_pictures, median_text, panels
+from raycons.lab.report.elements.curves import cumulative, line_pictures, median_text
 from raycons.lab.report.elements.formatting import (
-    IMPLIED,
-    ROLES,
     common_and_distinct,
     figure_text,
     heading,
     outcome_notes,
     protocol_color,
     reaches_seconds,
-    roles_text,
     sentences,
 )
 from raycons.lab.report.elements.parts import LegendEntry, Picture, Section, Table
 from raycons.lab.report.loading import LoadedSuite
 
 FIGURES = {"p50_ms": "Median latency", "p99_ms": "p99 latency"}
-MAX_POINTS = 6  # of the grid that get pictures
-FEW_SAMPLES = f"A rough p99: some locations had under {MIN_SAMPLES['p99_ms']} operations per round."
+MAX_WORKLOADS = 6  # that get pictures
+ROUGH = f"A rough p99: some locations had under {MIN_SAMPLES['p99_ms']} operations per round."
 OWN_RATES = "Each search is shown at its own highest rate."
 
 
 def latency_sections(reading: LoadedSuite) -> Iterator[Section]:
     """The sections of a grid; a profile has none."""
-    if not reading.is_grid:
+    if not (reading.is_grid and (loads := _loads(reading))):
         return
-    groups = side_by_side(_loads(reading))
-    if placed := [it for group in groups for it in group if _has_locations(it)]:
+    groups = [_side_by_side(ranking, loads) for ranking in rankings(reading)]
+    shown, omitted = groups[:MAX_WORKLOADS], [*_omitted(groups, loads)]
+    if placed := [*filter(_has_locations, loads)]:
         words = [
-            "The clients are spread evenly over the locations. Each result is the median of the"
-            " rounds, and the thin lines span their range.",
+            "Each result is the median of the rounds, and the thin lines span their range.",
             *bound_notes(placed),
-            *_omitted(groups),
+            *omitted,
         ]
-        pictures = [it for group in groups[:MAX_POINTS] for it in location_pictures(group, placed)]
+        charted = [result for group in shown for result in group]
+        pictures = [it for group in shown for it in location_pictures(group, charted)]
         tables = [_table(placed, figure) for figure in FIGURES]
         yield Section("locations", "Latency by location", words, pictures, tables)
-    groups = side_by_side([result for result in _loads(reading) if not is_search(result)])
-    if pictures := [*_distributions(reading, groups[:MAX_POINTS])]:
+    shown = [group for group in shown if not any(map(is_search, group))]
+    if pictures := [*_distributions(reading, shown)]:
         words = [
             "The curves show the share of operations that completed within a given time, over all"
-            " clients and rounds. In a closed loop, faster clients contribute more operations."
-            " Protocols with equal latencies hide each other's curves.",
-            *_omitted(groups),
+            " rounds. Each location is weighted by its clients. Protocols with equal latencies hide"
+            " each other's curves.",
+            *omitted,
         ]
         yield Section("distribution", "Distribution of latencies", words, pictures)
-
-
-def side_by_side(results: Sequence[Result]) -> list[list[Result]]:
-    """Group the cases by the parameters that all protocols have."""
-    own = {*IMPLIED, *(name for result in results for name in result.case.inapplicable)}
-    if any(roles_text(result.case.parameters) for result in results):
-        own |= {*ROLES}
-    own |= {name for result in results for name in result.case.setting_names}
-    groups: dict[object, list[Result]] = {}
-    for result in results:
-        point = frozenset(it for it in result.case.parameters.items() if it[0] not in own)
-        groups.setdefault(point, []).append(result)
-    return [
-        [group[number] for number in panel]
-        for group in groups.values()
-        for panel in panels([result.case for result in group])
-    ]
 
 
 def location_pictures(
@@ -89,22 +71,45 @@ def location_pictures(
         series = [
             Line(
                 label + " (lower bound)" * is_lower_bound(result, figure),
-                [_point(result, places, place, figure) for place in places],
+                [*_points(result, places, figure)],
                 color=protocol_color(result.case),
             )
             for label, result in zip(names, placed, strict=True)
         ]
-        covers = [v for it in scale_of for at in _places([it]) for v in _at(it, at).values(figure)]
-        title = f"{name} by location"
-        legend = [
-            LegendEntry(line.name, bar_mark(style))
-            for line, style in zip(series, styles(series), strict=True)
-        ]
-        svg = grouped_bars(
-            title, "location of the clients", heading(figure), series, places, covers
-        )
+        covers = [v for it in scale_of for at in places for v in at_location(it, at).values(figure)]
         note = sentences(common, *_notes(placed, figure), outcome_notes(group))
-        yield Picture(title, svg, legend, note)
+        yield location_picture(f"{name} by location", figure, series, places, note, covers)
+
+
+def location_picture(
+    title: str,
+    figure: str,
+    series: Sequence[Line],
+    places: Sequence[str],
+    note: str,
+    covers: Sequence[float] = (),
+    budget_ms: float | None = None,
+) -> Picture:
+    """A group of bars for each place."""
+    legend = [
+        LegendEntry(line.name, bar_mark(style))
+        for line, style in zip(series, styles(series), strict=True)
+    ]
+    svg = grouped_rows(title, heading(figure), series, places, covers, budget_ms)
+    return Picture(title, svg, legend, note)
+
+
+def rough_p99(results: Sequence[Result]) -> str:
+    """A sentence if a location had too few operations for a p99, or else ""."""
+    places = (it for result in results for one in result.rounds for it in one.by_location.values())
+    return ROUGH * any(figures["operations"] < MIN_SAMPLES["p99_ms"] for figures in places)
+
+
+def _side_by_side(ranking: Ranking, loads: Sequence[Result]) -> list[Result]:
+    """All loads of a workload if they fit in a picture, or else one of each protocol."""
+    names = {result.case.name for setup in ranking.setups for result in setup.results}
+    own = [result for result in loads if result.case.name in names]
+    return own if len(own) <= MAX_SERIES else [it.results[0] for it in ranking.best_by_protocol]
 
 
 def _loads(reading: LoadedSuite) -> list[Result]:
@@ -119,31 +124,15 @@ def _places(results: Sequence[Result]) -> list[str]:
     return [*dict.fromkeys(place for result in results for place in result.case.locations)]
 
 
-def _at(result: Result, place: str) -> Result:
-    """The result with the latencies of one place. Losses still count for all places."""
-    rounds = (
-        replace(
-            taken,
-            figures={name: value for name, value in taken.figures.items() if name not in FIGURES}
-            | dict(taken.by_location.get(place, {})),
-        )
-        for taken in result.rounds
-    )
-    return replace(result, rounds=tuple(rounds), pooled={})
-
-
-def _point(result: Result, places: Sequence[str], place: str, figure: str) -> Point:
-    x, own = places.index(place), _at(result, place)
-    if not own.values(figure):
-        return Point(x, math.nan, math.nan, math.nan)
-    return Point(x, *figure_spread(own, figure), f"{place}, {median_text(figure, own)}")
+def _points(result: Result, places: Sequence[str], figure: str) -> Iterator[Point]:
+    for x, place in enumerate(places):
+        if (own := at_location(result, place)).values(figure):
+            yield Point(x, *figure_spread(own, figure), f"{place}, {median_text(figure, own)}")
 
 
 def _notes(results: Sequence[Result], figure: str) -> Iterator[str]:
-    rounds = (taken for result in results for taken in result.rounds)
-    counts = (figures["operations"] for taken in rounds for figures in taken.by_location.values())
-    if min(counts) < MIN_SAMPLES.get(figure, 0):
-        yield FEW_SAMPLES
+    if figure == "p99_ms":
+        yield rough_p99(results)
     if any(map(is_search, results)):
         yield OWN_RATES
 
@@ -151,7 +140,7 @@ def _notes(results: Sequence[Result], figure: str) -> Iterator[str]:
 def _table(results: Sequence[Result], figure: str) -> Table:
     places = _places(results)
     common, labels = common_and_distinct([result.case for result in results])
-    cells = [[_at(result, place) for place in places] for result in results]
+    cells = [[at_location(result, place) for place in places] for result in results]
     is_long = reaches_seconds((cell for row in cells for cell in row), figure)
     rows = [
         [label, *(figure_text(cell, figure, with_unit=is_long) for cell in row)]
@@ -163,10 +152,7 @@ def _table(results: Sequence[Result], figure: str) -> Table:
 
 
 def _distributions(reading: LoadedSuite, groups: Sequence[Sequence[Result]]) -> Iterator[Picture]:
-    drawn: list[list[tuple[Case, list[Point]]]] = [
-        [line for it in group for line in cumulative([it], {it.case.name: reading.latencies(it)})]
-        for group in groups
-    ]
+    drawn = [[line for it in group for line in _distribution(reading, it)] for group in groups]
     covers = [point.x for lines in drawn for _, points in lines for point in points]
     for group, lines in zip(groups, drawn, strict=True):
         pictures = line_pictures(
@@ -183,9 +169,18 @@ def _distributions(reading: LoadedSuite, groups: Sequence[Sequence[Result]]) -> 
         yield from (it._replace(note=sentences(it.note, lost)) for it in pictures if lines)
 
 
-def _omitted(groups: Sequence[Sequence[Result]]) -> Iterator[str]:
-    if len(groups) > MAX_POINTS:
+def _distribution(reading: LoadedSuite, result: Result) -> Iterator[tuple[Case, list[Point]]]:
+    if rounds := reading.latencies(result).values():
+        times_s = np.concatenate([times_s for times_s, _ in rounds])
+        weights = np.concatenate([np.ones(len(it)) if own is None else own for it, own in rounds])
+        yield result.case, cumulative(times_s, weights)
+
+
+def _omitted(groups: Sequence[Sequence[Result]], loads: Sequence[Result]) -> Iterator[str]:
+    if len(groups) > MAX_WORKLOADS:
         yield (
-            f"The charts show the first {MAX_POINTS} of {len(groups)} points of the grid. To draw"
-            " others, use Results.samples()."
+            f"The charts show the first {MAX_WORKLOADS} of {len(groups)} workloads. To draw others,"
+            " use Results.samples()."
         )
+    if sum(map(len, groups)) < len(loads):
+        yield f"With more than {MAX_SERIES} cases, a chart shows the best setup of each protocol."

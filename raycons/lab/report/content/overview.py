@@ -6,6 +6,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from raycons.lab.bench.suite.records import AUTO, Case, Result
+from raycons.lab.report.analysis.locations import WEIGHTED
 from raycons.lab.report.analysis.lower_bounds import bound_notes
 from raycons.lab.report.analysis.searches import THROUGHPUT, at_common_rate, common_rate_notes
 from raycons.lab.report.analysis.violations import SEPARATE_ROLES
@@ -17,6 +18,7 @@ from raycons.lab.report.elements.formatting import (
     ROLES,
     SettingName,
     Value,
+    cells_text,
     common_and_distinct,
     figure_column,
     format_parameters,
@@ -136,21 +138,31 @@ def overview(reading: LoadedSuite) -> list[Section]:
         if across:
             tables.append(pivot_table(results, figure, head, across))
         quantities = (name for name in numeric_parameters(results) if name != "leader")
-        # In a large grid, the lines of the highlights say more than dozens of bars.
-        if title and not (across and any(sweeps(results, name) for name in quantities)):
+        # In a large grid, a ranking or the lines of the highlights say more than dozens of bars.
+        has_lines = across and any(sweeps(results, name) for name in quantities)
+        if title and not (has_lines or varies_places(reading)):
             pictures += bar_chart(results, figure, title)
     words = [*common_rate_notes(loads), *bound_notes(loads)]
     if any(result.values("messages_per_commit") for result in loads):
         words.append(MESSAGES if reading.is_simulated else COSTS)
+    if reading.weighted_percentiles:
+        words.append(WEIGHTED)
     if reading.has_old_measures:
         words.append(OLD_MEASURES)
     return [Section("comparison", "Comparison", words, pictures, tables)]
 
 
+def varies_places(reading: LoadedSuite) -> bool:
+    """Whether a grid searches for places. Only its ranking can summarize so many cases."""
+    given = [result.case.parameters for result in reading.results]
+    return any(len({it.get(name) for it in given}) > 1 for name in ("members", "down"))
+
+
 def _table(reading: LoadedSuite, rows: Sequence[Row], columns: Sequence[Column]) -> Table:
     common, labels = common_and_distinct([_cluster(row) for row in rows])
     more = () if reading.is_grid else _circumstances(*_loads_and_faults(reading))
-    caption = f"By {', '.join(axes(rows)) or 'case'}: median (range of the rounds)"
+    cells = cells_text(result for row in rows for result in row.values())
+    caption = f"By {', '.join(axes(rows)) or 'case'}: {cells}"
     table = Table(
         "; ".join(filter(None, [caption, common, *more])),
         ["case" if reading.is_grid else "cluster"],

@@ -25,6 +25,7 @@ from raycons.lab.report.elements.curves import (
     varying_only,
 )
 from raycons.lab.report.elements.formatting import (
+    cells_text,
     common_and_distinct,
     figure_column,
     format_parameters,
@@ -276,7 +277,7 @@ def _results_table(title: str, results: Sequence[Result], names: Sequence[str]) 
         for label, result in zip(labels, results, strict=True)
     ]
     shared = "".join(f"; {words}" for words in (common, *(() if durable else promises)) if words)
-    table = Table(f"{title}: median (range of the rounds){shared}", heads, rows)
+    table = Table(f"{title}: {cells_text(results)}{shared}", heads, rows)
     for name in names:
         table = table.with_column(*figure_column(heading(name), results, name))
     table = table.with_column("leader", leader_cells(results))

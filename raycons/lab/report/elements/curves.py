@@ -19,6 +19,7 @@ from raycons.lab.report.elements.formatting import (
     format_figure,
     format_parameter,
     heading,
+    missing_reason,
     outcome_notes,
     peak_latency,
     percent_text,
@@ -74,12 +75,12 @@ def panels(cases: Sequence[Case], without: str = "", limit: int = MAX_SERIES) ->
     """Distribute cases over readable pictures, as indexes into `cases`.
 
     They are split by the parameter with the fewest values, so that each picture shows one value.
+    Protocols stay side by side if possible.
     """
     if len(cases) <= limit:
         return [list(range(len(cases)))]
-    names = {name: None for case in cases for name in case.parameters if name != without}
-    traits = [[case.subject for case in cases]]
-    traits += [[str(case.parameters.get(name)) for case in cases] for name in names]
+    names = {it: None for one in cases for it in one.parameters if it not in (without, "protocol")}
+    traits = [[str(case.parameters.get(name)) for case in cases] for name in names]
     parting = [trait for trait in traits if 1 < len(set(trait)) < len(cases)]
     if not parting:
         pictures = -(-len(cases) // limit)
@@ -136,7 +137,14 @@ def distributions(
     earlier_samples: Mapping[str, Mapping[str, Samples]] | None = None,
 ) -> Iterator[Picture]:
     """For each case, the share of its trials that ended within a given time."""
-    lines, earlier = (cumulative(results, each) for each in (samples, earlier_samples or {}))
+    lines, earlier = (
+        [
+            (result.case, cumulative(times_s))
+            for result in results
+            if len(times_s := pooled_samples(each.get(result.case.name, {}))) > 1
+        ]
+        for each in (samples, earlier_samples or {})
+    )
     title = "distribution of failover times"
     yield from line_pictures(
         title,
@@ -150,20 +158,13 @@ def distributions(
     )
 
 
-def cumulative(
-    results: Sequence[Result], samples: Mapping[str, Mapping[str, Samples]]
-) -> list[tuple[Case, list[Point]]]:
-    """For each case with samples, the percentage of them up to each time in ms."""
-    lines = []
-    for result in results:
-        values = pooled_samples(samples.get(result.case.name, {}))
-        if len(values) > 1:
-            shares = np.linspace(0, 1, min(len(values), CDF_STEPS) + 1)
-            times_ms = 1e3 * np.quantile(values, shares[1:], method="inverted_cdf")
-            percents = np.repeat(100 * shares, 2)[1:-1].tolist()
-            corners = zip(np.repeat(times_ms, 2).tolist(), percents, strict=True)
-            lines.append((result.case, [Point(x, y, y, y) for x, y in corners]))
-    return lines
+def cumulative(values_s: Samples, weights: Samples | None = None) -> list[Point]:
+    """The percentage of the samples up to each time in ms."""
+    shares = np.linspace(0, 1, min(len(values_s), CDF_STEPS) + 1)
+    times_ms = 1e3 * np.quantile(values_s, shares[1:], weights=weights, method="inverted_cdf")
+    percents = np.repeat(100 * shares, 2)[1:-1].tolist()
+    corners = zip(np.repeat(times_ms, 2).tolist(), percents, strict=True)
+    return [Point(x, y, y, y) for x, y in corners]
 
 
 def most_common_values(results: Sequence[Result]) -> dict[str, Value | None]:
@@ -190,9 +191,9 @@ def varying_only(results: Sequence[Result], varied: Collection[str]) -> list[Res
 
 def bar_chart(results: Sequence[Result], figure: str, title: str) -> Iterator[Picture]:
     """One bar for each case, for cases without a common numeric parameter."""
-    whole = [result for result in results if result.values(figure) or result.outcome]
+    whole = [it for it in results if it.values(figure) or missing_reason(it, figure)]
     cases = [result.case for result in whole]
-    highest = [figure_spread(result, figure).max for result in whole if not result.outcome]
+    highest = [figure_spread(result, figure).max for result in whole if result.values(figure)]
     for panel in panels(cases, limit=MAX_BARS) if cases else ():
         common, names = common_and_distinct([cases[number] for number in panel])
         rows = [_bar(whole[number], figure) for number in panel]
@@ -208,8 +209,8 @@ def bar_chart(results: Sequence[Result], figure: str, title: str) -> Iterator[Pi
 
 
 def _bar(result: Result, figure: str) -> Point:
-    if result.outcome:
-        return Point(math.nan, 0, math.nan, math.nan, result.outcome)
+    if not result.values(figure):
+        return Point(math.nan, 0, math.nan, math.nan, missing_reason(result, figure))
     x = figure_spread(result, figure)
     return Point(x.median, 0, x.min, x.max, median_text(figure, result))
 
@@ -246,8 +247,8 @@ def line_pictures(
 ) -> Iterator[Picture]:
     """Draw a line for each case, and its `earlier` one, in pictures that share their scales.
 
-    The notes name those `results` that have an outcome instead of a point, or a remark on
-    their `figure`, which is `y` by default.
+    The notes name those `results` that lack their `figure`, or have a remark on it. The
+    `figure` is `y` by default.
     """
     categories: list[str] = []
     if x == "conflicts":  # the usual shares are 0, 2 and 100 %, which no scale would separate
@@ -284,7 +285,7 @@ def line_pictures(
         )
         shown = [it for it in results if it.case.subject in own]
         uneven = remark_notes(shown, figure or y) if len(subjects) > 1 else ""
-        note = sentences(common, outcome_notes(shown), uneven)
+        note = sentences(common, outcome_notes(shown, figure or y), uneven)
         yield Picture(own_title, svg, _legend(drawn, categories, marked=marked), note)
 
 

@@ -8,9 +8,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from raycons.lab.bench.suite.records import AUTO, PER_CLIENT, PER_PROCESS, Case, Result
+from raycons.lab.bench.suite.statistics import MIN_SAMPLES, POOLED_FAMILIES
 from raycons.lab.report.analysis.lower_bounds import AT_LEAST, is_lower_bound
 from raycons.lab.report.analysis.noise import Spread, figure_spread, spread
-from raycons.lab.report.analysis.searches import PEAK_LATENCY, THROUGHPUT, common_rate_text
+from raycons.lab.report.analysis.searches import (
+    PEAK_LATENCY,
+    THROUGHPUT,
+    common_rate_text,
+    is_search,
+)
 from raycons.lab.report.analysis.violations import SEPARATE_ROLES
 from raycons.util.formatting import format_bytes, format_duration, format_number
 
@@ -62,6 +68,7 @@ SINGULARS = {"processes": "process", "proxies": "proxy"}
 # parameters that are not shown, because the subject and the operation imply them
 IMPLIED = ("protocol", "read_share")
 ROLES = ("proposers", "acceptors", "replicas", "proxies")  # in the order of --roles
+FEW_SAMPLES = "too few samples"
 MORE_IS_BETTER = {"/s": True, "µs": False, "ms": False, "s": False, "bytes": False, "%": False}
 
 
@@ -118,7 +125,10 @@ def own_parameters(case: Case) -> dict[str, Value]:
 
 def member_name(case: Case, member: int) -> str:
     """The label of a member, such as its region, or else its number."""
-    return case.labels[member - 1] if 0 < member <= len(case.labels) else str(member)
+    if not 0 < member <= len(case.labels):
+        return str(member)
+    label = case.labels[member - 1]
+    return label if case.labels.count(label) == 1 else f"{label} (m{member})"
 
 
 def listed(words: Iterable[str], conjunction: str = "and") -> str:
@@ -185,11 +195,31 @@ def figure_text(result: Result, name: str, *, with_unit: bool = False) -> str:
     A time in milliseconds can be written `with_unit`, which is seconds from one second on.
     """
     if not result.values(name):
-        return result.outcome
+        return missing_reason(result, name)
     if name == THROUGHPUT and all(taken.confirmed_rate == 0 for taken in result.rounds):
         return "no rate"
     text = _spread_text(name, figure_spread(result, name), with_unit=with_unit)
     return AT_LEAST * is_lower_bound(result, name) + text + peak_latency(result, name)
+
+
+def missing_reason(result: Result, figure: str) -> str:
+    """Why a case lacks a figure; "" if it has the figure, or is not meant to."""
+    if result.outcome or result.values(figure):
+        return result.outcome
+    if result.problem and not result.rounds:
+        return "not measured" if result.absent else "failed"
+    is_load = result.case.family in ("throughput", "rate") and not is_search(result)
+    return FEW_SAMPLES * bool(is_load and figure in MIN_SAMPLES and result.values("p50_ms"))
+
+
+def cells_text(results: Iterable[Result]) -> str:
+    """What the cells of a table of these results are, for its caption."""
+    if all(result.case.family not in POOLED_FAMILIES for result in results):
+        return "median (range of the rounds)"
+    return (
+        "failover times over the trials of all rounds, other values the median of the rounds"
+        " (range of the rounds)"
+    )
 
 
 def peak_latency(result: Result, figure: str) -> str:
@@ -212,12 +242,12 @@ def figure_column(head: str, results: Sequence[Result | None], name: str) -> tup
 
 
 def _cell_text(result: Result, name: str, *, with_unit: bool) -> str:
-    if result.problem and not (result.rounds or result.outcome):
-        return "not measured" if result.absent else "failed"
+    if not result.values(name):
+        return missing_reason(result, name)
     text, rate = figure_text(result, name, with_unit=with_unit), common_rate_text([result])
     # Beside a throughput, a figure names its own rate if it was measured at another one.
     text = f"{text} {rate}" if text and rate and name != THROUGHPUT else text
-    return text + remark(result.case, name) if result.values(name) else text
+    return text + remark(result.case, name)
 
 
 def roles_text(parameters: Mapping[str, Value]) -> str:
@@ -242,8 +272,8 @@ def format_parameter(name: str, value: Value) -> str:
 
     >>> format_parameter("clients", 64), format_parameter("replicas", 1)
     ('64 clients', '1 replica')
-    >>> format_parameter("value_bytes", 1024)
-    'value 1 KiB'
+    >>> format_parameter("value_bytes", 1024), format_parameter("rtt_ms", 100.4)
+    ('value 1 KiB', 'added rtt 100.4 ms')
     >>> format_parameter("storage", "disk"), format_parameter("timeout_ms", "12-24")
     ('disk', 'timeout 12-24 ms')
     >>> format_parameter("election_timeout_ms", 1250), format_parameter("heartbeat_ms", "default")
@@ -260,6 +290,10 @@ def format_parameter(name: str, value: Value) -> str:
     words, unit = split_unit(name)
     if name in UNLABELLED:
         return str(value)
+    if name == "down":
+        return "nothing down" if value == "none" else f"{value} down"
+    if name == "members":  # commas separate the parameters
+        return f"members {str(value).replace(', ', ' + ')}"
     if value == AUTO:
         return "highest sustained rate"
     if name == "rtt_ms":  # on top of the network's own, which `conditions` reports
@@ -281,11 +315,10 @@ def format_parameter(name: str, value: Value) -> str:
     if words.endswith("s") and not unit:
         return f"{format_number(value)} {words.removesuffix('s') if value == 1 else words}"
     if unit == "bytes":
-        return f"{words} {format_bytes(value)}"
+        return f"{words} {f'{value:,} B' if value % 512 else format_bytes(value)}"
     if unit == "ms" and value >= 1000:
-        return f"{words} {value / 1000:g} s"
-    shown = f"{value:,}" if isinstance(value, int) else format_number(value)
-    return f"{words} {shown}{'' if unit == '/s' else ' '}{unit}".rstrip()
+        return f"{words} {value / 1000:.12g} s"
+    return f"{words} {value:,.12g}{'' if unit == '/s' else ' '}{unit}".rstrip()
 
 
 def percent_text(share: float) -> str:
@@ -326,17 +359,17 @@ def common_and_distinct(cases: Sequence[Case], without: str = "") -> tuple[str, 
     return _join_nonempty(subject, format_parameters(common)), labels
 
 
-def outcome_notes(results: Sequence[Result]) -> str:
-    """Sentences on the cases that have an outcome instead of numbers, and so no line or bar."""
+def outcome_notes(results: Sequence[Result], figure: str = "p50_ms") -> str:
+    """Sentences on the cases that lack a figure, and so have no line or bar."""
     labels = common_and_distinct([result.case for result in results])[1] if results else []
     alike: dict[str, list[tuple[str, str]]] = {}
     for label, result in zip(labels, results, strict=True):
-        alike.setdefault(result.case.subject, []).append((label, result.outcome))
+        alike.setdefault(result.case.subject, []).append((label, missing_reason(result, figure)))
     notes = []
     for subject, cases in alike.items():
-        is_uniform = len({outcome for _, outcome in cases}) == 1
+        is_uniform = len({reason for _, reason in cases}) == 1
         notes += [(subject, cases[0][1])] if is_uniform else cases
-    return " ".join(f"{label}: {outcome}." for label, outcome in notes if outcome)
+    return " ".join(f"{label}: {reason}." for label, reason in notes if reason)
 
 
 def sentences(*parts: str) -> str:

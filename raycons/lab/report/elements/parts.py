@@ -26,7 +26,7 @@ class Table(NamedTuple):
     caption: str
     heads: Sequence[str]
     rows: Sequence[Sequence[str]]
-    leads: bool = False  # it opens its section, and is never collapsed
+    leads: bool = False  # it opens its section, and is collapsed only if it is very long
     is_matrix: bool = False  # its rows and columns stay as they are, however narrow the page is
 
     def with_column(self, head: str, cells: Sequence[str]) -> Table:

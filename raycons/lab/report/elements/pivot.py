@@ -7,6 +7,7 @@ from raycons.lab.report.elements.formatting import (
     IMPLIED,
     ROLES,
     Value,
+    cells_text,
     common_and_distinct,
     figure_column,
     format_parameter,
@@ -44,10 +45,9 @@ def pivot_table(results: Sequence[Result], figure: str, head: str, across: str) 
         rows.setdefault(_row_key(case, across), (case, {}))[1][column] = cell
     heads = sorted(values, key=lambda column: _rank(values[column]))
     common, labels = common_and_distinct([case for case, _ in rows.values()], across)
+    title = head[0].upper() + head[1:]
     return Table(
-        "; ".join(
-            filter(None, [f"{head[0].upper()}{head[1:]}: median (range of the rounds)", common])
-        ),
+        "; ".join(filter(None, [f"{title}: {cells_text(results)}", common])),
         ["case", *heads],
         [
             [label, *(row.get(column, "") for column in heads)]

@@ -1,6 +1,7 @@
-"""The top of a report: the cards, the first charts, and the setup that they describe.
+"""The top of a report: the ranking, the cards, the first charts, and the shared setup.
 
-highlights         the first screen
+best_setups        the ranking
+highlights         the cards and charts below it
 common_point       the point of a grid that all cards describe
 headlines          its single values and claims
 operating_points   the latency at a light load, and the highest rates

@@ -1,15 +1,16 @@
-"""The first screen of a report: each protocol's latency, highest rate and failover time."""
+"""The highlights of a report: each protocol's latency, highest rate and failover time."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from raycons.lab.bench.suite.records import Case, Result
 from raycons.lab.report.analysis.earlier import EarlierRun
+from raycons.lab.report.analysis.locations import WEIGHTED
 from raycons.lab.report.analysis.lower_bounds import AT_LEAST, NOTE
+from raycons.lab.report.analysis.ranking import has_choice
 from raycons.lab.report.analysis.searches import THROUGHPUT, is_search
 from raycons.lab.report.analysis.violations import MARK
 from raycons.lab.report.content.capacity import Curve, curve_pictures, curves
@@ -21,8 +22,7 @@ from raycons.lab.report.content.conditions import (
     round_settings,
 )
 from raycons.lab.report.content.failovers import MIN_TRIALS
-from raycons.lab.report.content.latencies import location_pictures, side_by_side
-from raycons.lab.report.content.overview import CLUSTER
+from raycons.lab.report.content.overview import CLUSTER, varies_places
 from raycons.lab.report.content.peers import OWN_PREFIX
 from raycons.lab.report.content.text import SIMULATION
 from raycons.lab.report.content.trends import trend_pictures, trends
@@ -95,24 +95,28 @@ def highlights(reading: LoadedSuite, before: LoadedSuite | None = None) -> Highl
     has_trends = bool(pictures)
     if reading.is_simulated:
         if not has_trends and earlier.of(loads):  # otherwise the comparison has the same chart
-            pictures += islice(_median_bars(loads, earlier, "Median latency"), 1)
+            pictures += _median_bars(loads, earlier, "Median latency")
         elif not has_trends and faults and len(best) > 1:  # beside the chart of failovers
             on_cards = [curve.loads[0].result for curve in best]
-            pictures += islice(bar_chart(on_cards, "p50_ms", "Median latency"), 1)
+            pictures += bar_chart(on_cards, "p50_ms", "Median latency")
     elif not has_trends or any(len(curve.loads) > 1 for curve in found):
         shown = found if _fit_one_picture([curve.case for curve in found]) else best
-        pictures += islice(curve_pictures(shown, "p50_ms", curves(earlier.of(loads))), 1)
+        pictures += curve_pictures(shown, "p50_ms", curves(earlier.of(loads)))
     if further := _shared_faults(reading):
-        pictures += islice(_failover_bars([*faults, *further], earlier), 1)
+        pictures += _failover_bars([*faults, *further], earlier)
     elif not has_trends or any(one.pooled.get("trials", 0) >= MIN_TRIALS for one in faults):
-        pictures += islice(distributions(faults, reading.samples, earlier.samples), 1)
-    pictures[:0] = _by_location(loads, best)
+        pictures += distributions(faults, reading.samples, earlier.samples)
+    # A card describes one point of the grid, which says little about where members belong.
+    is_placed = varies_places(reading) or any(result.case.locations[1:] for result in loads)
+    if is_placed and has_choice(reading):
+        cards = {}
     rest = [] if reading.is_grid else [*_uncovered(reading, loads, faults + further)]
     has_bounds = any(AT_LEAST in "".join(one) for card in cards.values() for one in card.figures)
     notes = [
         SIMULATION * reading.is_simulated,
         common_parameters(rest),
         NOTE * has_bounds,
+        WEIGHTED * bool(reading.weighted_percentiles and pictures),
         *(() if reading.is_grid else round_settings([*loads, *faults, *further])),
         *disks(reading),
         completeness(reading),
@@ -133,14 +137,6 @@ def _load_figures(curve: Curve, shown: Sequence[Curve]) -> Iterator[Headline]:
     yield from light_load(curve, shown)
     figure, words = peak_load(curve)
     yield Headline(figure, words + remark(curve.peak.result.case, THROUGHPUT))
-
-
-def _by_location(loads: Sequence[Result], on_cards: Sequence[Curve]) -> Iterator[Picture]:
-    """The latency by location at the point of the cards."""
-    names = {curve.loads[0].result.case.name for curve in on_cards}
-    groups = side_by_side(loads)
-    group = max(groups, key=lambda it: sum(one.case.name in names for one in it), default=[])
-    return location_pictures(group)
 
 
 def _fit_one_picture(cases: Sequence[Case]) -> bool:

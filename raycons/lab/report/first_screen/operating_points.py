@@ -6,6 +6,7 @@ from statistics import median, median_low
 
 from raycons.lab.bench.suite.records import CONFIRMATION_FACTOR, RateStep
 from raycons.lab.bench.suite.statistics import STATED_P99_MS, is_sustained
+from raycons.lab.report.analysis.locations import at_location
 from raycons.lab.report.analysis.lower_bounds import bound_mark
 from raycons.lab.report.analysis.searches import THROUGHPUT, is_search, sustains
 from raycons.lab.report.content.capacity import Curve, Load
@@ -29,9 +30,17 @@ def light_load(curve: Curve, shown: Sequence[Curve]) -> Iterator[Headline]:
         labels = [load.label for one in shown for load in _steady_loads(one)]
         load = max(loads, key=lambda one: labels.count(one.label))
         at = f"at {format_number(load.rate)} {_unit(curve)}" if load.rate else f"with {load.label}"
-        if len(places := curve.case.locations) > 1:
-            at += f", over {len(places)} locations"
-        yield Headline(_latency(load.rounds), f"median latency {at}")
+        result, places = load.result, curve.case.locations
+        # A search has an open loop, in which each location counts as much as its clients.
+        if len(places) < 2 or is_search(result):
+            over = f", over {len(places)} locations" * (len(places) > 1)
+            yield Headline(_latency(load.rounds), f"median latency {at}{over}")
+            return
+        own = {place: at_location(result, place) for place in places}
+        worst = max(own, key=lambda place: median(own[place].values("p50_ms") or [math.inf]))
+        rounds = [taken.figures for taken in own[worst].rounds]
+        latency = _latency(rounds) if own[worst].values("p50_ms") else "No"
+        yield Headline(latency, f"median latency at {worst}, the slowest location, {at}")
 
 
 def _steady_loads(curve: Curve) -> list[Load]:

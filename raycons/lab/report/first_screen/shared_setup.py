@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from raycons.lab.bench.suite.records import Case
 from raycons.lab.report.analysis.labeling import matrices
 from raycons.lab.report.analysis.violations import protocol_name
 from raycons.lab.report.content.conditions import client_members, round_settings
@@ -53,8 +54,8 @@ def shared_text(reading: LoadedSuite) -> str:
 
 def _clients(reading: LoadedSuite) -> Iterator[str]:
     """Where the clients were, unless they were next to a leader."""
-    for places in dict.fromkeys(it.case.locations for it in reading.results if it.case.locations):
-        yield f"The clients were {'spread evenly over' if places[1:] else 'at'} {listed(places)}."
+    cases = (result.case for result in reading.results if result.case.locations)
+    yield from dict.fromkeys(map(_locations, cases))
     used: dict[str, dict[str, None]] = {}
     for result in reading.results:
         for member in client_members(result):
@@ -64,6 +65,14 @@ def _clients(reading: LoadedSuite) -> Iterator[str]:
         has_locations = any(result.case.locations for result in reading.results)
         who = "the client that timed its failover" if has_locations else "its clients"
         yield f"{protocol} has no leader, and {who} used {listed(members, 'or')}{varies}."
+
+
+def _locations(case: Case) -> str:
+    if case.weights:
+        counts = listed(f"{count} at {place}" for place, count in case.clients_by_location.items())
+        return f"The clients were {counts}."
+    places = case.locations
+    return f"The clients were {'spread evenly over' if places[1:] else 'at'} {listed(places)}."
 
 
 def _exceptions(reading: LoadedSuite) -> Iterator[str]:

@@ -10,10 +10,12 @@ from raycons.lab.bench.suite.records import (
     NEVER_RECOVERED,
     NO_LEADER,
     NO_PROGRESS,
+    NO_QUORUM,
     NO_SUCH_OPERATION,
 )
 from raycons.lab.report.analysis.differences import METHOD, differences
 from raycons.lab.report.analysis.labeling import labeled
+from raycons.lab.report.analysis.locations import weighted
 from raycons.lab.report.analysis.noise import Significance
 from raycons.lab.report.analysis.regressions import (
     changes,
@@ -27,9 +29,10 @@ from raycons.lab.report.content.latencies import latency_sections
 from raycons.lab.report.content.overview import overview, swept
 from raycons.lab.report.content.sections import failures_table, sections
 from raycons.lab.report.content.text import environment, methodology, subtitle
-from raycons.lab.report.elements.formatting import sentences
+from raycons.lab.report.elements.formatting import FEW_SAMPLES, sentences
 from raycons.lab.report.elements.parts import ExperimentReport, Picture, Section, Table
 from raycons.lab.report.elements.standalone import standalone_svg
+from raycons.lab.report.first_screen.best_setups import answers
 from raycons.lab.report.first_screen.headlines import describe_claim
 from raycons.lab.report.first_screen.highlights import OTHERS, Card, highlights
 from raycons.lab.report.first_screen.shared_setup import setup, shared_text
@@ -40,15 +43,39 @@ from raycons.lab.report.output.style import MAX_COLUMNS, STYLE
 
 # Prevents loading anything, even by mistake.
 CONTENT_SECURITY_POLICY = "default-src 'none'; style-src 'unsafe-inline'; img-src data:"
+MAX_OPEN_CHARTS = 6  # on a page; the rest are collapsed at first
 MAX_EXPANDED_ROWS = 16  # longer tables are collapsed at first
 MAX_NARROW_COLUMNS = 3  # a table with more columns does not fit beside a picture
 NUMERIC = re.compile(
     r"(≥ )?[-+]?[\d.,]+( \w+)?( \(.*\)| %| to \d+)?( at \S+/s)?( \(.*\))?"
-    "|failed|no rate|not measured|"
+    f"|failed|no rate|not measured|{FEW_SAMPLES}|"
 )
-OUTCOMES = (NEVER_RECOVERED, NO_LEADER, NO_PROGRESS, NO_SUCH_OPERATION)
+OUTCOMES = (NEVER_RECOVERED, NO_LEADER, NO_PROGRESS, NO_QUORUM, NO_SUCH_OPERATION)
 BROKEN = "Some protocols gave wrong results:"
 DETAIL = re.compile(r"\(.*?\)|at \S+/s")  # of a number: its range, its rate, and a remark
+
+
+class _Charts:
+    """Lays out the charts of one page, of which only the first few are open."""
+
+    def __init__(self, shared: str = "") -> None:
+        self._shared = shared  # the setup, which a downloaded chart must state
+        self.room = MAX_OPEN_CHARTS
+
+    def pictures(self, pictures: Sequence[Picture]) -> Iterator[str]:
+        return self._folded([_picture(picture, self._shared) for picture in pictures])
+
+    def images(self, pictures: Sequence[Picture]) -> Iterator[str]:
+        return self._folded([*map(_image, pictures)])
+
+    def _folded(self, figures: Sequence[str]) -> Iterator[str]:
+        shown, rest = figures[: self.room], figures[self.room :]
+        self.room -= len(shown)
+        yield from shown
+        if rest:
+            title = f"{'More charts' if shown else 'Charts'} ({len(rest)})"
+            yield f'<details class="wide"><summary>{title}</summary><div class="parts">'
+            yield from (*rest, "</div></details>")
 
 
 def page(
@@ -66,22 +93,23 @@ def page(
         pictures: complete SVG documents, to show below the first charts.
     """
     stored, reading = reading, labeled(reading)
-    parts, shared = [*latency_sections(reading), *sections(reading)], shared_text(reading)
+    parts, charts = [*latency_sections(reading), *sections(reading)], _Charts(shared_text(reading))
     if before is not None:
+        before = weighted(before)
         parts.insert(0, comparison(before, reading))
     ends = (("method", "Method"), ("environment", "Environment"), ("data", "Raw data"))
     links = [(part.anchor, part.title) for part in parts] + list(ends)
     body = [
-        *_opening(reading, before, pictures),
+        *_opening(reading, before, pictures, charts),
         '<nav aria-label="Contents"><ul>',
         *(f'<li><a href="#{anchor}">{_escape(words)}</a></li>' for anchor, words in links),
         "</ul></nav>",
-        *(line for part in parts for line in _section(part, shared)),
-        *_section(Section("method", "Method", methodology(reading))),
-        *_section(Section("environment", "Environment", [], tables=environment(reading))),
+        *(line for part in parts for line in _section(part, charts)),
+        *_section(Section("method", "Method", methodology(reading)), charts),
+        *_section(Section("environment", "Environment", [], tables=environment(reading)), charts),
         *_data(stored, archive),
     ]
-    return _document("raycons benchmark report", subtitle(reading), "highlights", body)
+    return _document("raycons benchmark report", subtitle(reading), "results", body)
 
 
 def experiments_page(report: ExperimentReport, source: str) -> str:
@@ -90,8 +118,9 @@ def experiments_page(report: ExperimentReport, source: str) -> str:
         *_problems(BROKEN, report.violations),
         *_problems("Some files could not be read:", report.problems),
     ]
+    charts = _Charts()
     for part in report.sections:
-        body += _section(part._replace(pictures=()), images=part.pictures)
+        body += _section(part._replace(pictures=()), charts, images=part.pictures)
     return _document(report.title, source, report.sections[0].anchor, body)
 
 
@@ -112,10 +141,11 @@ def _document(title: str, below_title: str, first_anchor: str, body: Sequence[st
 
 
 def notebook_view(reading: LoadedSuite) -> str:
-    """The highlights, the comparison and the latencies, for a notebook."""
+    """The ranking, the highlights, the comparison and the latencies, for a notebook."""
     named = labeled(reading)
-    parts = (_section(part, shared_text(named)) for part in latency_sections(named))
-    body = "\n".join(chain(_opening(named, None, ()), *parts))
+    charts = _Charts(shared_text(named))
+    parts = (_section(part, charts) for part in latency_sections(named))
+    body = "\n".join(chain(_opening(named, None, (), charts), *parts))
     return framed(f"<!doctype html><style>{STYLE}</style><main>{body}</main>", excerpt(reading))
 
 
@@ -137,21 +167,23 @@ def framed(document: str, substitute: str) -> str:
 def excerpt(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
     """The first chart and the main table, in the HTML that an untrusted notebook keeps."""
     reading = labeled(reading)
-    parts = [*overview(reading)] or sections(reading)
+    found, parts = answers(reading), [*overview(reading)] or sections(reading)
     pictures = [
-        *highlights(reading, before).pictures,
+        *(answer.picture for answer in found if before is None),
+        *highlights(reading, before and weighted(before)).pictures,
         *(it for part in parts for it in part.pictures),
     ]
     lines = [*violation_notes(reading.results), *distortions(reading), *_failures(reading)]
     lines += hung_clients(reading.results)
+    lines += (answer.sentence for answer in found)
     lines += filter(None, [*caveats(reading), shared_text(reading)])
     if before is not None:
-        lines.append(summarize_changes(changes(before.results, reading.results)))
+        lines.append(summarize_changes(changes(weighted(before).results, reading.results)))
     shown = [*map(_paragraph, lines)]
     for picture in pictures[:1]:
         address = _data_uri(standalone_svg(picture))
         shown.append(f'<img src="{address}" alt="{_escape(picture.title)}">')
-    for table in [table for part in parts for table in part.tables][:1]:
+    for table in [*(it.best for it in found), *(it for part in parts for it in part.tables)][:1]:
         heads = "".join(f"<th>{_escape(head)}</th>" for head in table.heads)
         cells = ("".join(f"<td>{_escape(cell)}</td>" for cell in row) for row in table.rows)
         rows = "".join(f"<tr>{row}</tr>" for row in cells)
@@ -165,7 +197,7 @@ def _failures(reading: LoadedSuite) -> list[str]:
 
 
 def _opening(
-    reading: LoadedSuite, before: LoadedSuite | None, pictures: Sequence[Picture]
+    reading: LoadedSuite, before: LoadedSuite | None, pictures: Sequence[Picture], charts: _Charts
 ) -> Iterator[str]:
     for warning in (*distortions(reading), *(method_warnings(before, reading) if before else ())):
         yield f'<div class="problems"><strong>Warning.</strong> {_with_details(warning)}</div>'
@@ -177,13 +209,16 @@ def _opening(
         "Some checks failed:", [claim.claim for claim in reading.claims if not claim.holds]
     )
     yield from (f'<p class="note caveat">{_escape(note)}</p>' for note in caveats(reading))
-    yield from _highlights(reading, before, pictures)
-    yield from (line for part in setup(reading) for line in _section(part))
+    yield '<div id="results" tabindex="-1">'
+    yield from _ranking(reading, charts)
+    yield from _highlights(reading, before, pictures, charts)
+    yield "</div>"
+    yield from (line for part in setup(reading) for line in _section(part, charts))
     if axes := swept(reading):
         yield '<h2 id="axes">Axes</h2><ul>'
         yield from (f"<li>{_escape(axis)}</li>" for axis in axes)
         yield "</ul>"
-    yield from (line for part in overview(reading) for line in _section(part, shared_text(reading)))
+    yield from (line for part in overview(reading) for line in _section(part, charts))
     yield from _differences(reading)
 
 
@@ -194,10 +229,27 @@ def _problems(title: str, problems: Sequence[str]) -> Iterator[str]:
         yield "</ul></div>"
 
 
+def _ranking(reading: LoadedSuite, charts: _Charts) -> Iterator[str]:
+    """The first workload is open. The others show only their sentences."""
+    if not (found := answers(reading)):
+        return
+    yield '<section id="ranking" aria-labelledby="ranking-title">'
+    yield '<h2 id="ranking-title">Ranking</h2>'
+    for number, (sentence, best, picture, whole) in enumerate(found):
+        words = _marked(sentence)
+        yield f"<details><summary>{words}</summary>" if number else f"<p>{words}</p>"
+        yield f'<div class="parts">{_table(best, has_gap=True)}'
+        # A chart in a collapsed workload does not count as open.
+        yield from (_Charts(shared_text(reading)) if number else charts).pictures([picture])
+        yield f"{_table(whole, has_gap=False, is_folded=True) if whole else ''}</div>"
+        yield "</details>" * bool(number)
+    yield "</section>"
+
+
 def _highlights(
-    reading: LoadedSuite, before: LoadedSuite | None, pictures: Sequence[Picture]
+    reading: LoadedSuite, before: LoadedSuite | None, pictures: Sequence[Picture], charts: _Charts
 ) -> Iterator[str]:
-    yield '<section id="highlights" aria-labelledby="highlights-title" tabindex="-1">'
+    yield '<section id="highlights" aria-labelledby="highlights-title">'
     yield '<h2 id="highlights-title">Highlights</h2>'
     if before is not None:
         found = changes(before.results, reading.results)
@@ -205,20 +257,16 @@ def _highlights(
         if any(one.judgement in (Significance.BETTER, Significance.WORSE) for one in found):
             yield ' <a href="#against">Which?</a>'
         yield "</p>"
-    cards, charts, figures, note = highlights(reading, before)
+    cards, first_charts, figures, note = highlights(reading, before)
     yield from ('<div class="cards">', *map(_card, cards), "</div>")
-    yield from (
-        '<div class="parts">',
-        *(_picture(it, shared_text(reading)) for it in charts),
-        "</div>",
-    )
+    yield from ('<div class="parts">', *charts.pictures(first_charts), "</div>")
     if reading.claims:
         yield '<ul class="claims">'
         for claim in reading.claims:
             kind = "holds" if claim.holds else "broken"
             yield f'<li class="{kind}">{_escape(describe_claim(claim))}</li>'
         yield "</ul>"
-    yield from map(_image, pictures)
+    yield from charts.images(pictures)
     if figures:
         yield from ('<div class="cards">', _card(Card(OTHERS, figures)), "</div>")
     yield f'<p class="note">{_escape(note)}</p></section>'
@@ -241,17 +289,17 @@ def _differences(reading: LoadedSuite) -> Iterator[str]:
         yield f'</ul><p class="note">{METHOD}</p>'
 
 
-def _section(section: Section, shared: str = "", images: Sequence[Picture] = ()) -> Iterator[str]:
+def _section(section: Section, charts: _Charts, images: Sequence[Picture] = ()) -> Iterator[str]:
     anchor = section.anchor
     yield f'<section id="{anchor}" aria-labelledby="{anchor}-title">'
     yield f'<h2 id="{anchor}-title">{_marked(section.title)}</h2>'
     yield from (_table(table, has_gap=False) for table in section.tables if table.leads)
     yield from map(_paragraph, section.words)
-    yield from map(_image, images)
+    yield from charts.images(images)
     if section.pictures or section.tables:
         yield '<div class="parts">'
-        yield from (_picture(picture, shared) for picture in section.pictures)
-        has_gap = len(section.pictures) % 2 == 1
+        has_gap = len(section.pictures) % 2 == 1 and len(section.pictures) <= charts.room
+        yield from charts.pictures(section.pictures)
         yield from (_table(table, has_gap=has_gap) for table in section.tables if not table.leads)
         yield "</div>"
     yield "</section>"
@@ -286,7 +334,7 @@ def _data_uri(svg: str) -> str:
     return f"data:image/svg+xml;base64,{base64.b64encode(svg.encode()).decode()}"
 
 
-def _table(table: Table, *, has_gap: bool) -> str:
+def _table(table: Table, *, has_gap: bool, is_folded: bool = False) -> str:
     """A collapsible table; `has_gap` is true if there is room beside the last picture."""
     columns = zip(*table.rows, strict=True)
     kinds = ["" if all(map(_is_figure, cells)) else ' class="words"' for cells in columns]
@@ -299,7 +347,7 @@ def _table(table: Table, *, has_gap: bool) -> str:
     note = f'<p class="note">{_escape(rest.strip())}</p>' if rest else ""
     count = f"{len(table.rows)} row{'s' if len(table.rows) > 1 else ''}"
     wide = "" if has_gap and len(table.heads) <= MAX_NARROW_COLUMNS else ' class="wide"'
-    is_open = table.leads or len(table.rows) <= MAX_EXPANDED_ROWS
+    is_open = not is_folded and len(table.rows) <= MAX_EXPANDED_ROWS * (1 + table.leads)
     layout = "matrix" if table.is_matrix else f"columns-{min(len(table.heads), MAX_COLUMNS)}"
     # Keyboard users scroll the focused element.
     return (

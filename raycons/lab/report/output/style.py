@@ -46,6 +46,8 @@ nav a { display: inline-block; padding: 4px 0 }
 @media (min-width: 900px) {
   .parts { grid-template-columns: 1fr 1fr }
   .wide { grid-column: 1 / -1 }
+  #ranking .parts { grid-template-columns: 8fr 5fr }
+  #ranking .parts > :first-child { grid-column: 1 }
 }
 figure { margin: 0; padding: 14px 14px 12px; min-width: 0 }
 figure > svg { display: block; width: 100%; height: auto; margin-top: 10px }
@@ -56,6 +58,7 @@ figcaption a { float: right; margin-left: 12px; font-size: .8rem }
 .legend li { display: flex; align-items: center; gap: 6px }
 .key { width: 30px; height: 14px; flex: none }
 details { padding: 0 16px; min-width: 0 }
+details > .parts { margin: 0 -12px 4px }
 summary { cursor: pointer; padding: 12px 0; font-weight: 600 }
 .scroll { overflow-x: auto; margin: 0 -16px; padding: 0 16px 12px; container-type: inline-size }
 table { border-collapse: separate; border-spacing: 0; font-size: .88rem;
@@ -75,7 +78,9 @@ header p { max-width: 100%; margin: 2px 0; font-size: .9rem }
 #highlights .parts figure { display: grid; grid-template: subgrid / minmax(0, 1fr);
   grid-row: span 3; row-gap: 0; align-items: start }
 #highlights figure > svg { max-height: 305px }
-#highlights h2 { margin-top: 12px }
+#results h2 { margin-top: 12px }
+#ranking > p { max-width: none; font-size: 1.1rem; font-weight: 600 }
+#ranking .words { min-width: 0; overflow-wrap: break-word }
 #setup h2, #axes, #differences, #comparison h2, #run-1 h2 { margin-top: 24px }
 #setup > p { max-width: none }
 #setup .parts { display: flex; flex-wrap: wrap }

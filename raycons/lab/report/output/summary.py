@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 from raycons.lab.report.analysis.differences import METHOD, differences
 from raycons.lab.report.analysis.labeling import labeled
+from raycons.lab.report.analysis.locations import weighted
 from raycons.lab.report.analysis.regressions import comparison, method_warnings
 from raycons.lab.report.analysis.violations import violation_notes
 from raycons.lab.report.content.conditions import caveats, distortions, hung_clients
@@ -13,6 +14,7 @@ from raycons.lab.report.content.overview import overview, swept
 from raycons.lab.report.content.sections import sections
 from raycons.lab.report.content.text import environment, methodology, subtitle
 from raycons.lab.report.elements.parts import ExperimentReport, Section, Table
+from raycons.lab.report.first_screen.best_setups import answers
 from raycons.lab.report.first_screen.headlines import Headline, describe_claim
 from raycons.lab.report.first_screen.highlights import OTHERS, Card, highlights
 from raycons.lab.report.first_screen.shared_setup import setup
@@ -24,7 +26,7 @@ def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
     reading = labeled(reading)
     parts = [*(it for it in latency_sections(reading) if it.tables), *sections(reading)]
     if before is not None:
-        parts.insert(0, comparison(before, reading))
+        parts.insert(0, comparison(weighted(before), reading))
     warnings = [
         *violation_notes(reading.results),
         *hung_clients(reading.results),
@@ -37,6 +39,7 @@ def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
         _escape_markdown(subtitle(reading)),
         *(f"\n> **Warning.** {_paragraph(one)}" for one in warnings),
         *(f"\n{_escape_markdown(note)}" for note in caveats(reading)),
+        *_ranking(reading),
         *_highlights(reading),
         *_sections(setup(reading)),
         *_axes(reading),
@@ -66,6 +69,12 @@ def experiments_summary(report: ExperimentReport) -> str:
     """The text for saved experiments."""
     problems = (f"\n> **Warning.** {_escape_markdown(one)}" for one in report.problems)
     return "\n".join([f"# {report.title}", *problems, *_sections(report.sections)]) + "\n"
+
+
+def _ranking(reading: LoadedSuite) -> Iterator[str]:
+    for number, answer in enumerate(answers(reading)):
+        yield from () if number else ("", "## Ranking")
+        yield from ("", _escape_markdown(answer.sentence), "", *_table(answer.best))
 
 
 def _highlights(reading: LoadedSuite) -> Iterator[str]:
