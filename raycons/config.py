@@ -11,6 +11,11 @@ MIB = 1024 * 1024
 # The maximum overhead of a message between members, without its command or record.
 ENVELOPE_BYTES = 32 * KIB
 
+SMALL_WINDOW = 8  # messages in flight to a follower that is near or slow
+# Stands for a window that grows with the round trip. It is a large number rather than None or 0,
+# because members of 0.10.0 must be able to run with it.
+ADAPTIVE_WINDOW = 65535
+
 
 class RaftSettings(msgspec.Struct, frozen=True):
     """Settings for a Raft or MultiPaxos replica. The defaults suit a single data center."""
@@ -22,7 +27,9 @@ class RaftSettings(msgspec.Struct, frozen=True):
     reconnect_stagger_s: float = 0.004  # between the pre-votes of followers after a lost connection
     head_start: float = 0.1  # the first candidate has no rival for this share of the timeout
     disk_stall_s: float = 1.0  # after this long a sync, a leader makes way for a faster disk
-    max_inflight_messages: int = 8  # unacknowledged Appends to one follower
+    # Unacknowledged Appends to one follower. By default 8, and more for a distant follower that
+    # keeps up. Any other number is a fixed limit.
+    max_inflight_messages: int = ADAPTIVE_WINDOW
     max_inflight_bytes: int = 8 * MIB
     max_append_bytes: int = 1 * MIB  # entries in one Append; a larger entry is sent alone
     max_uncommitted_bytes: int = 64 * MIB  # the leader refuses more, except one larger proposal

@@ -262,6 +262,10 @@ class FollowerView(Protocol):
     def condition(self) -> str:
         """How the leader sends to the follower, in one word."""
 
+    @property
+    def distance_s(self) -> float:
+        """The round trip to the follower, without queues; 0: not measured yet."""
+
 
 class FormatVersions(msgspec.Struct):
     """The formats of commands that a replica can work with."""

@@ -95,7 +95,9 @@ class LeaderState:
         acked, rounds = progress.acked_round, self.rounds
         if message.round > acked:
             progress.acked_round, progress.health.sync_s = message.round, message.sync_s
-            if 0 < acked < message.round - 1:
+            if not acked and (sent_at := rounds.sent_at(message.round)) is not None:
+                progress.window.note_round_trip(now - sent_at)  # without waiting for the first beat
+            elif 0 < acked < message.round - 1:
                 progress.health.note_gap(rounds.sampled_between(acked, message.round), now)
         elif message.round < acked and message.round in rounds.sampled:
             progress.health.note_overtaken()
@@ -110,6 +112,7 @@ class LeaderState:
         sent_at = self.rounds.sent_at(round)
         if sent_at is not None:
             self.state.round_trips.add(peer, sent_at, now)
+            self.progress[peer].window.note_round_trip(now - sent_at)
 
     # --- transfers of leadership (dissertation, section 3.10) -------------------------------------
 

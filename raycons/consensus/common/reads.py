@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from raycons.consensus.common.leader import LeaderState
 
 MIN_ROUND_GAP_S = 0.002  # rounds that end sooner than this do not overlap, and gather more reads
-ROUNDS_PER_TRIP = 8  # under constant load; a read waits for at most one such part of a round trip
+ROUNDS_PER_TRIP = 16  # under constant load; a read waits for at most one such part of a round trip
 
 
 class Remote(NamedTuple):

@@ -6,6 +6,7 @@ in time. A backlog that fits into the window of Appends is harmless, because it 
 """
 
 from raycons.config import RaftSettings
+from raycons.consensus.common.window import fixed_messages
 from raycons.consensus.quorum import Index
 
 MAX_WAIT_S = 5.0  # by then, a client has sent its command three times
@@ -17,7 +18,7 @@ class Congestion:
     __slots__ = ("_index", "_proposed_at", "_window_bytes")
 
     def __init__(self, settings: RaftSettings) -> None:
-        messages_bytes = settings.max_inflight_messages * settings.max_append_bytes
+        messages_bytes = fixed_messages(settings) * settings.max_append_bytes
         self._window_bytes = min(messages_bytes, settings.max_inflight_bytes)
         self._index: Index = 0
         self._proposed_at = 0.0

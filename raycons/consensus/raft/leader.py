@@ -66,7 +66,7 @@ class Leader(LeaderState):
             last = voter_logs.get(peer)
             if last is None or not state.log.holds(last):
                 last = state.log.last
-            self.progress[peer] = Progress(last[0] + 1, now, Mode.REPLICATE)
+            self.progress[peer] = Progress(last[0] + 1, state.settings, now, Mode.REPLICATE)
 
     def append_no_op(self, now: float) -> None:
         """Start with an entry of the new term, because only that can commit older entries."""
@@ -123,9 +123,10 @@ class Leader(LeaderState):
         waiting = self.deferral.deferred_followers(last, state.commit, now)
         for peer, progress in self.progress.items():
             if peer not in waiting:
-                enough = progress.inflight_bytes + state.settings.max_append_bytes
+                window = progress.window
+                enough = window.size_bytes + state.settings.max_append_bytes
                 while progress.next <= last and self.send_append(peer, progress, now):
-                    if progress.inflight_bytes > enough and not state.log.is_recent(progress.next):
+                    if window.size_bytes > enough and not state.log.is_recent(progress.next):
                         break
         if self.reads.waiting:
             self.reads.begin_round(now)
@@ -135,7 +136,7 @@ class Leader(LeaderState):
         """Send one Append, empty if there are no entries; return False if it must wait."""
         state = self.state
         log, settings = state.log, state.settings
-        if not progress.may_send(settings.max_inflight_messages, settings.max_inflight_bytes):
+        if not progress.may_send(now):
             return False
         previous = progress.next - 1
         term = log.term(previous)
@@ -148,9 +149,9 @@ class Leader(LeaderState):
             entries = tuple(log.slice(progress.next, log.last_index, settings.max_append_bytes))
             size = sum([len(entry.data) + ENTRY_OVERHEAD_BYTES for entry in entries])
         state.outbox.send(peer, Append(state.term, (previous, term), entries, state.commit))
-        if not progress.inflight:
+        if not progress.window.messages:
             progress.sent_round = self.rounds.newest
-        progress.sent(previous + len(entries), size)
+        progress.sent(previous + len(entries), size, now)
         return True
 
     def receive_append_rejected(
@@ -206,7 +207,7 @@ class Leader(LeaderState):
         if progress is None or message.matched > state.log.last_index:
             return
         progress.heard_at = now
-        news = progress.acknowledged(message.matched, self.rounds.newest)
+        news = progress.acknowledged(message.matched, self.rounds.newest, now)
         if progress.mode is Mode.PROBE or (
             progress.mode is Mode.SNAPSHOT and progress.match >= state.log.base.index
         ):
@@ -308,8 +309,7 @@ class Leader(LeaderState):
             return
         progress.probing = False
         if progress.match < self.state.log.last_index:
-            settings = self.state.settings
-            progress.make_room(settings.max_inflight_messages, settings.max_inflight_bytes)
+            progress.window.make_room(now)
             progress.sent_round = self.rounds.newest
             self.send_append(peer, progress, now)
 
@@ -346,8 +346,9 @@ class Leader(LeaderState):
 
     def track_peers(self, now: float) -> dict[ReplicaId, Progress]:
         """Send to the members of a new configuration; return the progress of those it removes."""
-        known, last = self.progress, self.state.log.last_index
-        self.progress = {id: known.get(id) or Progress(last, now) for id in self.state.peers()}
+        state, known = self.state, self.progress
+        last, settings = state.log.last_index, state.settings
+        self.progress = {id: known.get(id) or Progress(last, settings, now) for id in state.peers()}
         return {id: progress for id, progress in known.items() if id not in self.progress}
 
     def settled(self) -> bool:

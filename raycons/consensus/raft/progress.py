@@ -6,8 +6,9 @@ SNAPSHOT    the entries that the follower needs are compacted away: it gets the 
 """
 
 import enum
-from collections import deque
 
+from raycons.config import RaftSettings
+from raycons.consensus.common.window import InflightWindow
 from raycons.consensus.health import PeerHealth
 from raycons.consensus.quorum import Index
 
@@ -28,8 +29,6 @@ class Progress:
         "checked_round",
         "health",
         "heard_at",
-        "inflight",
-        "inflight_bytes",
         "match",
         "match_round",
         "mode",
@@ -38,16 +37,18 @@ class Progress:
         "promised_until",
         "sent_round",
         "version",
+        "window",
     )
 
-    def __init__(self, next: Index, now: float, mode: Mode = Mode.PROBE) -> None:
+    def __init__(
+        self, next: Index, settings: RaftSettings, now: float, mode: Mode = Mode.PROBE
+    ) -> None:
         self.mode = mode
         self.match: Index = 0  # acknowledged in this term: on the follower's disk
         self.match_round = 0  # the newest round when `match` last rose
         self.next: Index = next  # the first entry to send
         self.probing = False  # a probe is in flight
-        self.inflight: deque[tuple[Index, int]] = deque()  # (last index, bytes) of each Append
-        self.inflight_bytes = 0
+        self.window = InflightWindow(settings)
         self.sent_round = 0  # the newest round when the leader began to wait for an answer
         self.heard_at = now
         self.health = PeerHealth()
@@ -58,23 +59,26 @@ class Progress:
         self.version = 0  # the newest format that it handles; 0: not reported yet
 
     @property
+    def distance_s(self) -> float:
+        return self.window.distance_s
+
+    @property
     def condition(self) -> str:
         return self.mode.value
 
-    def may_send(self, max_messages: int, max_bytes: int) -> bool:
+    def may_send(self, now: float) -> bool:
         """Whether the leader may send another Append now."""
         if self.probing:
             return False
         if self.mode is Mode.REPLICATE:
-            return len(self.inflight) < max_messages and self.inflight_bytes < max_bytes
+            return self.window.has_room(now)
         return self.mode is Mode.PROBE
 
-    def sent(self, last: Index, size: int) -> None:
+    def sent(self, last: Index, size: int, now: float) -> None:
         """An Append with entries up to `last` was sent."""
         if self.mode is Mode.REPLICATE:
             self.next = last + 1
-            self.inflight.append((last, size))
-            self.inflight_bytes += size
+            self.window.add(last, size, now)
         else:
             self.probing = True
 
@@ -82,15 +86,9 @@ class Progress:
         """A piece of a snapshot was sent after this round."""
         self.sent_round = round
 
-    def make_room(self, max_messages: int, max_bytes: int) -> None:
-        """If the window is full, drop its oldest Append."""
-        if self.mode is Mode.REPLICATE and not self.may_send(max_messages, max_bytes):
-            self.inflight_bytes -= self.inflight.popleft()[1]
-
-    def acknowledged(self, matched: Index, round: int) -> bool:
+    def acknowledged(self, matched: Index, round: int, now: float) -> bool:
         """The follower has everything up to `matched`; return False if that was known."""
-        while self.inflight and self.inflight[0][0] <= matched:
-            self.inflight_bytes -= self.inflight.popleft()[1]
+        self.window.acknowledge(matched, now)
         news = matched > self.match
         # A newer acknowledgement may arrive first, so an old one never lowers `match`.
         if news:
@@ -102,19 +100,15 @@ class Progress:
         """The logs match up to `match`: pipeline from there."""
         self.mode, self.probing = Mode.REPLICATE, False
         self.next = self.match + 1
-        self._forget_inflight()
+        self.window.clear()
 
     def become_probe(self, next: Index) -> None:
         """Find where the logs diverge, starting at `next`."""
         self.mode, self.probing = Mode.PROBE, False
         self.next = max(next, self.match + 1)
-        self._forget_inflight()
+        self.window.clear()
 
     def become_snapshot(self) -> None:
         """Send the state; Appends wait."""
         self.mode, self.probing = Mode.SNAPSHOT, False
-        self._forget_inflight()
-
-    def _forget_inflight(self) -> None:
-        self.inflight.clear()
-        self.inflight_bytes = 0
+        self.window.clear()

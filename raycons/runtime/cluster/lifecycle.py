@@ -13,6 +13,9 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine
 from functools import partial
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
+from raycons.config import ADAPTIVE_WINDOW, SMALL_WINDOW
 from raycons.errors import (
     ClusterError,
     ClusterHeld,
@@ -72,6 +75,7 @@ from raycons.runtime.store.host import expanded
 log = logging.getLogger(__name__)
 
 
+_WINDOW_OF_0_10 = f"raft.max_inflight_messages is {SMALL_WINDOW}, asked for {ADAPTIVE_WINDOW}"
 NOTES_S = 1.0  # how long a start waits for the supervisor's warnings
 HALT_S = 30.0  # a supervisor finishes a change in progress first
 
@@ -276,6 +280,11 @@ async def _start(
                 settings, deadline - clock(), asked
             )
         except ray.exceptions.RayTaskError as error:
+            if _WINDOW_OF_0_10 in str(error.cause):
+                # That cluster has its release's default, and so may its supervisor.
+                raft = replace(settings.raft, max_inflight_messages=SMALL_WINDOW)
+                settings = replace(settings, raft=raft)
+                return await _start(supervisor, settings, deadline - clock(), asked)
             raise unwrap_ray_error(error) from None
         except ray.exceptions.RayError as error:
             # Ask again: if the lost call did start the cluster, this one finds it running.

@@ -45,7 +45,9 @@ COPIED = 4  # in place of a level: a client's copy of the whole state begins (`b
 LOGGED = 5  # in place of a level: the answer has entries of the log (`ReadLog`)
 PROBED = 6  # in place of a level: the answer is a `ProbeReply`
 NO_LOG = 0  # in place of a format of commands, for CASPaxos
-MAX_SPACING_S = 0.05  # see `spaced_until`; an unanswered message may be lost rather than far away
+MAX_SPACING_S = 0.05  # see `spacing_s`; an unanswered message may be lost rather than far away
+LONG_LATENCY_S = 0.04  # from this latency on, messages are spaced early:
+BURST_SHARE = 1 / 8  # once this share of the limit is in flight
 
 
 class Submit(_Message, frozen=True):
@@ -163,7 +165,7 @@ class LeaderHint(_Message, frozen=True):
     version: int = 1  # the newest format of commands that the group accepts, or NO_LOG
     # With term 0: the sender has just lost this member, and can serve in its place.
     lost: PeerId = 0
-    # With this many frames in flight, a client should space them (`spaced_until`); 0: no limit.
+    # With this many frames in flight, a client should space them (`spacing_s`); 0: no limit.
     max_frames: int = 0
 
 
@@ -387,15 +389,20 @@ CODES: dict[type[msgspec.Struct], int] = {
 }
 
 
-def spaced_until(oldest_at: float, newest_at: float, limit: int) -> float:
-    """When to send again, so that about `limit` messages are in flight, evenly spaced.
+def spacing_s(in_flight: int, limit: int, latency_s: float) -> float:
+    """The pause between two messages that keeps about `limit` of them in flight.
 
-    The arguments are the times of the oldest and the newest one that have no answer yet.
+    Over a long distance, a burst that reached the limit would stall the next messages for most of a
+    round trip, and then repeat. So only a part of the limit is free for a burst there.
 
-    >>> spaced_until(1.0, 1.5, limit=20), spaced_until(1.0, 9.0, limit=20)
-    (1.525, 9.05)
+    >>> [spacing_s(count, limit=32, latency_s=0.875) for count in (3, 4)]
+    [0.0, 0.03125]
+    >>> [spacing_s(count, limit=20, latency_s=0.01) for count in (19, 20)]
+    [0.0, 0.0005]
     """
-    return newest_at + min((newest_at - oldest_at) / limit, MAX_SPACING_S)
+    if latency_s >= LONG_LATENCY_S and in_flight >= BURST_SHARE * limit:
+        return min(latency_s / ((1 - BURST_SHARE) * limit), MAX_SPACING_S)
+    return latency_s / limit if in_flight >= limit else 0.0
 
 
 def addresses(leader: LeaderHint) -> dict[PeerId, Address]:

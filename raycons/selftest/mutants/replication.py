@@ -1,5 +1,6 @@
 """Mutants of log replication."""
 
+from raycons.consensus.common.window import InflightWindow
 from raycons.consensus.raft.follower import Follower
 from raycons.consensus.raft.leader import Leader
 from raycons.consensus.raft.progress import Progress
@@ -76,7 +77,7 @@ def match_kept_across_elections(patch: Patch) -> None:
 @mutant("a leak in the flow control")
 def bytes_in_flight_leaked(patch: Patch) -> None:
     """The end of a connection resets the number of messages in flight, but not their bytes."""
-    patch.edit(Progress._forget_inflight, "self.inflight_bytes = 0", "pass")
+    patch.edit(InflightWindow.clear, "self.size_bytes = 0", "pass")
 
 
 @mutant("off by one where a size limit ends a batch", scenarios.duplicated_small_appends)

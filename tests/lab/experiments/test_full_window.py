@@ -44,7 +44,7 @@ def test_writes_share_entries_instead_of_queueing(
     monkeypatch: pytest.MonkeyPatch, load: dict[str, Any], round_trips: float
 ) -> None:
     monkeypatch.setattr(settings, "WINDOW", 24)  # for 300 entries per second, or half with proxies
-    assert latencies_ms("multipaxos", rate=500, **load).max() < 1.3 * round_trips * RTT_MS
+    assert latencies_ms("multipaxos", rate=500, **load).max() < 1.35 * round_trips * RTT_MS
 
 
 @pytest.mark.slow

@@ -90,7 +90,10 @@ class Leader(LeaderState):
     def track_peers(self, now: float) -> list[ReplicaId]:
         """Keep a `Progress` for each current peer; return the peers that have left."""
         state, known = self.state, self.progress
-        self.progress = {id: known.get(id) or Progress(self.first_own, now) for id in state.peers()}
+        self.progress = {
+            id: known.get(id) or Progress(self.first_own, state.settings, now)
+            for id in state.peers()
+        }
         ids = {it.id for era in state.eras for it in era.configuration.peers if it.duty.accepts}
         self.accepting = {id: each for id, each in self.progress.items() if id in ids}
         return [id for id in known if id not in self.progress]
@@ -210,9 +213,10 @@ class Leader(LeaderState):
         waiting = self.deferral.deferred_followers(last, state.commit, now)
         for peer, progress in self.accepting.items():
             if peer not in waiting:
-                enough = progress.inflight_bytes + state.settings.max_append_bytes
+                window = progress.window
+                enough = window.size_bytes + state.settings.max_append_bytes
                 while progress.next <= last and self.send_accept(peer, progress, now):
-                    if progress.inflight_bytes > enough and not state.log.is_recent(progress.next):
+                    if window.size_bytes > enough and not state.log.is_recent(progress.next):
                         break
 
     @buggify("minimal-quorum")
@@ -220,7 +224,7 @@ class Leader(LeaderState):
         """Send one Accept; return False if nothing may be sent now."""
         state = self.state
         log, settings = state.log, state.settings
-        if not progress.may_send(settings.max_inflight_messages, settings.max_inflight_bytes):
+        if not progress.window.has_room(now):
             return False
         if progress.known < log.base.index and self._awaits_snapshot(peer, progress):
             return False
@@ -230,9 +234,9 @@ class Leader(LeaderState):
         entries = tuple(log.run(progress.next, self.last_proposed, settings.max_append_bytes))
         size = sum([len(entry.data) + ENTRY_OVERHEAD_BYTES for entry in entries])
         state.outbox.send(peer, Accept(state.term, entries, state.commit))
-        if not progress.inflight:
+        if not progress.window.messages:
             progress.sent_round = self.rounds.newest
-        progress.sent(entries[-1].index, size)
+        progress.sent(entries[-1].index, size, now)
         return True
 
     def _awaits_snapshot(self, peer: ReplicaId, progress: Progress) -> bool:
@@ -263,9 +267,9 @@ class Leader(LeaderState):
         if progress is None:
             return
         progress.heard_at = now
-        self._count_known(sender, progress, message.decided)
+        self._count_known(sender, progress, message.decided, now)
         for first, last in message.slots:
-            progress.acknowledged(first, last, self.rounds.newest)
+            progress.acknowledged(first, last, self.rounds.newest, now)
             self._count(sender, range(max(first, self.state.commit + 1), last + 1))
         self._advance_after(sender, now)
 
@@ -283,13 +287,13 @@ class Leader(LeaderState):
         self._count(self.state.id, [proposal.entry.index for proposal in proposals])
         self.state.advance(now)
 
-    def _count_known(self, peer: ReplicaId, progress: Progress, decided: Index) -> None:
+    def _count_known(self, peer: ReplicaId, progress: Progress, decided: Index, now: float) -> None:
         """Count a peer as an acceptor of all slots whose chosen values it has.
 
         The peer reports them in this leader's ballot. If a later ballot had chosen other values, a
         quorum would have promised it first, and none of those acceptors would answer this leader.
         """
-        progress.knows(decided)
+        progress.knows(decided, now)
         self._count(peer, range(self.state.commit + 1, min(decided, self.last_proposed) + 1))
 
     def _count(self, acceptor: ReplicaId, slots: range | list[Index]) -> None:
@@ -379,7 +383,7 @@ class Leader(LeaderState):
         if progress is None:
             return
         progress.heard_at, progress.version = now, message.version
-        self._count_known(sender, progress, message.decided)
+        self._count_known(sender, progress, message.decided, now)
         acknowledged = progress.last_acknowledged
         if message.round > progress.round_of_news and message.last < acknowledged:
             # This heartbeat was sent after the peer had acknowledged more slots than it has now:

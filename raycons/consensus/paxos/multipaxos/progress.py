@@ -1,7 +1,7 @@
 """The leader's view of one peer, and the limits for sending to it."""
 
-from collections import deque
-
+from raycons.config import RaftSettings
+from raycons.consensus.common.window import InflightWindow
 from raycons.consensus.health import PeerHealth
 from raycons.consensus.quorum import Index
 
@@ -17,8 +17,6 @@ class Progress:
         "checked_round",
         "health",
         "heard_at",
-        "inflight",
-        "inflight_bytes",
         "known",
         "last_acknowledged",
         "next",
@@ -26,16 +24,16 @@ class Progress:
         "round_of_news",
         "sent_round",
         "version",
+        "window",
     )
 
-    def __init__(self, next: Index, now: float) -> None:
+    def __init__(self, next: Index, settings: RaftSettings, now: float) -> None:
         self.next: Index = next  # the first slot to send
         self.accepted: Index = next - 1  # the peer has every slot up to here
         self.beyond: set[Index] = set()  # the slots above `accepted` that the peer has as well
         self.last_acknowledged: Index = 0  # the highest slot that it acknowledged
         self.known: Index = 0  # it has every chosen value up to here, as it reported
-        self.inflight: deque[tuple[Index, int]] = deque()  # (last slot, bytes) of each Accept
-        self.inflight_bytes = 0
+        self.window = InflightWindow(settings)
         self.heard_at = now
         self.health = PeerHealth()
         self.acked_round = 0  # the newest heartbeat that it confirmed
@@ -53,6 +51,10 @@ class Progress:
         return self.known
 
     @property
+    def distance_s(self) -> float:
+        return self.window.distance_s
+
+    @property
     def condition(self) -> str:
         return "repeat" if self.beyond else "pipeline"
 
@@ -63,45 +65,38 @@ class Progress:
         """
         return self.accepted if self.known >= first - 1 else self.known
 
-    def may_send(self, max_messages: int, max_bytes: int) -> bool:
-        """Whether the leader may send another Accept now."""
-        return len(self.inflight) < max_messages and self.inflight_bytes < max_bytes
-
-    def sent(self, last: Index, size_bytes: int) -> None:
+    def sent(self, last: Index, size_bytes: int, now: float) -> None:
         """An Accept with slots up to `last` was sent."""
         self.next = last + 1
-        self.inflight.append((last, size_bytes))
-        self.inflight_bytes += size_bytes
+        self.window.add(last, size_bytes, now)
 
-    def acknowledged(self, first: Index, last: Index, round: int) -> None:
+    def acknowledged(self, first: Index, last: Index, round: int, now: float) -> None:
         """The peer accepted these slots; answers may arrive out of order."""
         if last > self.last_acknowledged:
             self.last_acknowledged, self.round_of_news = last, round
         if last > self.accepted:
             self.round_of_news = round
             if first <= self.accepted + 1:
-                self._holds(last)
+                self._holds(last, now)
             else:
                 self.beyond.update(range(first, last + 1))
 
-    def knows(self, decided: Index) -> None:
+    def knows(self, decided: Index, now: float) -> None:
         """The peer has every chosen value up to `decided`, from any source."""
         self.known = max(self.known, decided)
         if decided > self.accepted:
-            self._holds(decided)
+            self._holds(decided, now)
 
-    def _holds(self, last: Index) -> None:
+    def _holds(self, last: Index, now: float) -> None:
         self.accepted = last
         while self.accepted + 1 in self.beyond:
             self.accepted += 1
         if self.beyond:
             self.beyond = {slot for slot in self.beyond if slot > self.accepted}
-        while self.inflight and self.inflight[0][0] <= self.accepted:
-            self.inflight_bytes -= self.inflight.popleft()[1]
+        self.window.acknowledge(self.accepted, now)
         self.next = max(self.next, self.accepted + 1)
 
     def begin_again(self) -> None:
         """Messages may be lost: send everything again that it has not acknowledged."""
         self.next = self.accepted + 1
-        self.inflight.clear()
-        self.inflight_bytes = 0
+        self.window.clear()

@@ -27,7 +27,7 @@ from raycons.runtime.client.requests.pending import PendingOperations
 from raycons.runtime.client.requests.routing import NO_MEMBER, Router
 from raycons.runtime.client.requests.session_keeper import SessionKeeper
 from raycons.runtime.client.settings import ClientSettings
-from raycons.runtime.member.protocol import ReadLevel, spaced_until
+from raycons.runtime.member.protocol import ReadLevel, spacing_s
 from raycons.runtime.state_machines.kv.formats import ALL_OPERATIONS
 from raycons.runtime.transport.contract import Address, PeerId
 
@@ -183,7 +183,7 @@ class Outbox:
         pending_ops = self._pending_ops
         if self._for_leader or not (pending_ops.writes.members or pending_ops.coordination.members):
             return -math.inf
-        return self.spacing.next_frame_at()
+        return self.spacing.next_frame_at(self._routing.latency.smoothed_s)
 
     def _may_write(self, now: float) -> bool:
         """Whether to form frames from the queued writes, of which there are some.
@@ -366,8 +366,8 @@ class Outbox:
 class FrameSpacing:
     """Spaces the frames if the group has too few slots for them (see `LeaderHint.max_frames`).
 
-    Each frame takes a slot of MultiPaxos' window. With `limit` frames in flight, the next one waits
-    for that fraction of their latency, and takes all the writes that arrive in between. A full
+    Each frame takes a slot of MultiPaxos' window. Near `limit` frames in flight, the next one waits
+    for a fraction of their latency, and takes all the writes that arrive in between. A full
     frame leaves at once. It does not restart the wait, or a stream of them would hold up lease
     renewals and reads.
     """
@@ -377,8 +377,9 @@ class FrameSpacing:
         self.sent_at: dict[CommandBatch, float] = {}  # of the unfinished frames, the oldest first
         self.emptied_at = -math.inf  # when the queues were last emptied into frames
 
-    def next_frame_at(self) -> float:
+    def next_frame_at(self, usual_latency_s: float) -> float:
         """The earliest time for a frame that is not full."""
-        if not 0 < self.limit <= len(self.sent_at):
+        if not (self.limit and self.sent_at):
             return -math.inf
-        return spaced_until(next(iter(self.sent_at.values())), self.emptied_at, self.limit)
+        latency_s = max(usual_latency_s, self.emptied_at - next(iter(self.sent_at.values())))
+        return self.emptied_at + spacing_s(len(self.sent_at), self.limit, latency_s)

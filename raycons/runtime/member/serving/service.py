@@ -395,7 +395,7 @@ class ClientService:
         for arrivals in entries:
             self._propose(arrivals, version, now)
             if configuration.window and self.shares_entries(version):
-                self.window.proposed(self.count_in_flight(), configuration, now)
+                self.window.proposed(self.count_in_flight(), self._replica, now)
 
     def shares_entries(self, version: int) -> bool:
         """Whether several commands may share an entry of this format."""

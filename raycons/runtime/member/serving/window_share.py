@@ -1,9 +1,9 @@
 """Keeps a member's entries within its share of MultiPaxos' window.
 
 The leader has at most `window` slots open, so over long distances it can choose only so many
-entries per second. A member that has used up its share spaces its entries evenly over their
-latency, and the commands that arrive in between share one (`gathering`). Waiting for a free slot
-instead would send them in bursts, and add up to a whole round trip.
+entries per second. A member that nears the end of its share spaces its entries evenly over
+their latency, and the commands that arrive in between share one (`gathering`). Waiting for a free
+slot instead would send them in bursts, and add up to a whole round trip.
 
 Commands of one session cannot share an entry. So each client gets a limit, too, and combines its
 writes by the same rule (`client.requests.outbox`).
@@ -13,8 +13,8 @@ import math
 from collections import deque
 
 from raycons.consensus.configuration import Configuration, Duty
-from raycons.consensus.contract import NEVER
-from raycons.runtime.member.protocol import spaced_until
+from raycons.consensus.contract import NEVER, Replica
+from raycons.runtime.member.protocol import BURST_SHARE, MAX_SPACING_S, spacing_s
 
 REMEMBERED_ENTRIES = 1024
 CLIENT_SHARE = 0.75  # of the member's, so that the frames of a single client wait only once
@@ -38,9 +38,14 @@ class WindowShare:
         self.next_entry_at = -NEVER
         self._proposed_at: deque[float] = deque(maxlen=REMEMBERED_ENTRIES)
 
-    def proposed(self, in_flight: int, configuration: Configuration, now: float) -> None:
+    def proposed(self, in_flight: int, replica: Replica, now: float) -> None:
         """The member has proposed an entry, so that `in_flight` have no answer yet."""
-        limit, times = max_entries(configuration), self._proposed_at
+        limit, times = max_entries(replica.configuration), self._proposed_at
         times.append(now)
-        if in_flight >= limit:
-            self.next_entry_at = spaced_until(times[-min(in_flight, len(times))], now, limit)
+        if in_flight >= BURST_SHARE * limit:
+            # At the start of a burst, only the distance shows how long the entries will take.
+            nearest_s = min([it.distance_s for it in replica.progress.values()], default=0.0)
+            latency_s = max(nearest_s, now - times[-min(in_flight, len(times))])
+            # Entries that were proposed together each add a pause.
+            start = min(max(now, self.next_entry_at), now + MAX_SPACING_S)
+            self.next_entry_at = start + spacing_s(in_flight, limit, latency_s)
