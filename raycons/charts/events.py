@@ -13,6 +13,8 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
+EARLIER = "since earlier"  # the reason of an event that repeats a state at the start of a slice
+
 
 class Kind(enum.StrEnum):
     """The kind of an event."""
@@ -74,6 +76,11 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
         """For ROLE: the text, in lower case if it names a leader, a candidate or a follower."""
         role = self.text.lower()
         return role if role in ("leader", "candidate", "follower") else self.text
+
+    @property
+    def is_initial(self) -> bool:
+        """Whether it only states how a part of a trace begins, and happened before that."""
+        return self.reason == EARLIER
 
     @property
     def words(self) -> str:

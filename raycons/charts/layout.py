@@ -87,5 +87,6 @@ def lay_out(
             sending, begins = sent[event.message]
             arrows.append(Arrow(sending.actor, event.actor, event.text, begins, row, lost=False))
         else:
-            marks.append(Mark(event.actor, event.kind, event.words, row))
+            words = f"{event.words} ({event.reason})" if event.is_initial else event.words
+            marks.append(Mark(event.actor, event.kind, words, row))
     return Layout(list(names), arrows, marks, times_s)

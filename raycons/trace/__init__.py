@@ -15,6 +15,7 @@ recording    records a real cluster
 pairing      matches sent and received messages
 spans        the members' roles and outages over time
 elections    finds the elections
+sampling     chooses the messages to show of too many
 links        the faulty links over time
 logs         a member's log as an event
 

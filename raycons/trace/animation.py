@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
 from statistics import median
 from typing import TYPE_CHECKING, Any
 
-from raycons.charts.events import Event, Kind, term_noun
+from raycons.charts.events import Event, Kind, term_noun, with_fixed_roles
 from raycons.charts.style import LIGHT
 from raycons.runtime.member.monitoring.message_text import HEARTBEAT
 from raycons.trace import timeline
 from raycons.trace.links import link_spans
 from raycons.trace.logs import decode_runs
+from raycons.trace.sampling import important_messages
 from raycons.trace.spans import displayed_spans, outages
 from raycons.trace.text import DESCRIBED_KINDS, describe_event
 from raycons.trace.time_scale import TimeScale, make_time_scale
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 FLIGHT_S = 0.5  # how long a typical message is visible in an eventful time
 SHORTEST_S, LONGEST_S = 10.0, 60.0  # the limits for the duration of the animation
 MAX_MESSAGES = 3000  # more would slow down the page; the rest is omitted from quiet times
+QUIET_MESSAGES = 1000  # of these are spread over the whole trace
 MAX_STATES = 3000  # likewise, of logs and of commit indexes
 
 
@@ -32,10 +33,9 @@ def animation_data(trace: Trace) -> dict[str, Any]:
     numbers = {name: number for number, name in enumerate(trace.members)}
 
     def place(at_s: float) -> float:
-        return round(scale.position(at_s), 6)
+        return round(scale.position(at_s), 9)
 
-    flights = _messages_in_flight(trace, scale)
-    first, *rest = scale.stretches
+    flights = _messages_in_flight(trace)
     logs = _states(trace, Kind.LOG, scale)
     texts = {text: number for number, text in enumerate(dict.fromkeys(e.text for e in logs))}
     runs = [decode_runs(text) for text in texts]
@@ -47,7 +47,7 @@ def animation_data(trace: Trace) -> dict[str, Any]:
         "labels": [trace.labels.get(name, "") for name in numbers],
         "duties": [trace.roles.get(name, "") for name in numbers],
         "noun": term_noun(*terms, *{event.term for event in trace.events}),
-        "knots": [[first.begin, first.begin_s], *([s.end, s.end_s] for s in (first, *rest))],
+        "knots": [*([one.begin, one.begin_s] for one in scale.stretches), [1, trace.end_s]],
         "roles": [
             [place(span.begin_s), numbers[span.member], span.role, span.term]
             for span in displayed_spans(trace)
@@ -72,7 +72,11 @@ def animation_data(trace: Trace) -> dict[str, Any]:
             [place(e.at_s), place(end_s), numbers[e.actor], numbers[e.peer], e.text, fate]
             for e, end_s, fate in flights
         ],
-        "log": [[place(at_s), words] for at_s, words in _log(trace, scale)],
+        "events": [
+            [place(event.at_s), describe_event(event)]
+            for event in with_fixed_roles(trace.events, trace.roles)
+            if event.kind in DESCRIBED_KINDS or event.kind in (Kind.ROLE, Kind.NOTE, Kind.LINK)
+        ],
     }
 
 
@@ -86,39 +90,17 @@ def _states(trace: Trace, kind: Kind, scale: TimeScale) -> list[Event]:
     return sorted(kept.values(), key=lambda event: event.at_s)
 
 
-def _log(trace: Trace, scale: TimeScale) -> Iterator[tuple[float, str]]:
-    """The events as text, with the messages of eventful times.
-
-    A message to several members is one line, and so one step of the animation.
-    """
-    ways: dict[tuple[float, str, str], list[str]] = {}
-    for event in trace.events:
-        if event.kind is Kind.SENT and _is_logged(event, scale):
-            ways.setdefault((event.at_s, event.actor, event.text), []).append(event.peer)
-    for event in trace.events:
-        if event.kind in DESCRIBED_KINDS or event.kind in (Kind.ROLE, Kind.NOTE):
-            yield event.at_s, describe_event(event)
-        elif event.kind is Kind.SENT:
-            peers = dict.fromkeys(ways.pop((event.at_s, event.actor, event.text), ()))
-            if peers:
-                yield event.at_s, f"{event.actor} to {', '.join(peers)}: {event.text}"
-
-
-def _is_logged(event: Event, scale: TimeScale) -> bool:
-    return scale.is_slow(event.at_s) and not event.text.startswith(HEARTBEAT)
-
-
 _Flight = tuple[Event, float, str]  # the sent message, its end, and its kind
 
 
-def _messages_in_flight(trace: Trace, scale: TimeScale) -> list[_Flight]:
+def _messages_in_flight(trace: Trace) -> list[_Flight]:
     """All messages; the kind is `beat` for a heartbeat, and `lost` for one that did not arrive."""
     arrived = {e.message: e.at_s for e in trace.events if e.kind is Kind.RECEIVED}
     sent = [event for event in trace.events if event.kind is Kind.SENT]
     if len(sent) > MAX_MESSAGES:
-        calm = [event for event in sent if not scale.is_slow(event.at_s)]
-        kept = {event.message for event in calm[:: 1 + len(sent) // MAX_MESSAGES]}
-        sent = [e for e in sent if e.message in kept or scale.is_slow(e.at_s)][:MAX_MESSAGES]
+        kept = important_messages(trace.events, MAX_MESSAGES - QUIET_MESSAGES)
+        kept |= {event.message for event in sent[:: 1 + len(sent) // QUIET_MESSAGES]}
+        sent = [event for event in sent if event.message in kept]
     usual_s = median([arrived[e.message] - e.at_s for e in sent if e.message in arrived] or [0.001])
     flights = []
     for event in sent:
@@ -127,7 +109,7 @@ def _messages_in_flight(trace: Trace, scale: TimeScale) -> list[_Flight]:
         if end_s is None:
             flights.append((event, event.at_s + usual_s, "lost"))
         else:
-            flights.append((event, end_s, fate))
+            flights.append((event, max(event.at_s, end_s), fate))  # the clocks of hosts differ
     return flights
 
 

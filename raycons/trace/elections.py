@@ -25,7 +25,7 @@ def elections(events: Iterable[Event], *, is_complete: bool = False) -> list[Ele
     """All elections, in the order of their start.
 
     A member that takes over without a campaign wins at once. But the first leader may have led
-    before the trace, unless that `is_complete`.
+    before the trace, unless that `is_complete`. A part of a trace has only those that begin in it.
 
     >>> one = [Event(1.0, "m1", Kind.ROLE, "candidate", term="2")]
     >>> elections([*one, Event(1.5, "m1", Kind.ROLE, "leader", term="2")])
@@ -34,11 +34,16 @@ def elections(events: Iterable[Event], *, is_complete: bool = False) -> list[Ele
     found: list[Election] = []
     latest: dict[str, int] = {}  # by term, its place in `found`
     first: Event | None = None  # of a leader
+    earlier: set[str] = set()  # terms
     for event in events:
         if event.kind is not Kind.ROLE or event.role not in ("candidate", "leader"):
             continue
         if event.role == "leader" and first is None:
             first = event
+        if event.is_initial and event.term:
+            earlier.add(event.term)
+        if event.is_initial or event.term in earlier:
+            continue
         known = found[latest[event.term]] if event.term in latest else None
         if known and not event.term and known.leader not in ("", event.actor):
             known = None  # without terms, each change of the leader is an election

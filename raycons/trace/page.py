@@ -76,8 +76,8 @@ def standalone(title: str, body: str) -> str:
     return (
         f'<!doctype html><html lang="en"><head><meta charset="utf-8"><title>{escape(title)}</title>'
         '<meta name="viewport" content="width=device-width, initial-scale=1">'
-        "<style>:root { color-scheme: light dark }</style></head>"
-        f"<body>{body}</body></html>\n"
+        "<style>:root { color-scheme: light dark; background: light-dark(#fff, #15191f) }</style>"
+        f"</head><body>{body}</body></html>\n"
     )
 
 

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from raycons.charts.events import Event, Kind, describe_term, with_fixed_roles
+from raycons.charts.events import EARLIER, Event, Kind, describe_term, with_fixed_roles
+from raycons.trace.links import link_spans
 
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace
@@ -81,13 +82,21 @@ def outages(events: Sequence[Event], end_s: float) -> list[Outage]:
     found: list[Outage] = []
     open_: dict[str, int] = {}
     for event in events:
-        if event.kind is Kind.CUT and event.actor not in open_:
-            open_[event.actor] = len(found)
-            found.append(Outage(event.actor, event.at_s, end_s, event.text))
-        elif event.kind in (Kind.HEALED, Kind.CRASHED) and event.actor in open_:
+        if event.kind in (Kind.CUT, Kind.HEALED, Kind.CRASHED) and event.actor in open_:
             place = open_.pop(event.actor)
             found[place] = found[place]._replace(end_s=event.at_s)
+        if event.kind is Kind.CUT:  # which can follow another: a member resumes in a partition
+            open_[event.actor] = len(found)
+            found.append(Outage(event.actor, event.at_s, end_s, event.text))
     return found
+
+
+def fault_periods(trace: Trace) -> dict[str, list[tuple[float, float]]]:
+    """The times of each "outage" of a member or a link, if there are any."""
+    events, end_s = trace.events, trace.end_s
+    down = [span for span in spans(events, trace.members, end_s) if span.role == DOWN]
+    faults = [*down, *outages(events, end_s), *link_spans(events, end_s)]
+    return {"outage": [(fault.begin_s, fault.end_s) for fault in faults]} if faults else {}
 
 
 def state_at(events: Sequence[Event], at_s: float) -> list[Event]:
@@ -108,6 +117,5 @@ def state_at(events: Sequence[Event], at_s: float) -> list[Event]:
             cuts[event.actor] = event
         elif event.kind in (Kind.HEALED, Kind.CRASHED):
             cuts.pop(event.actor, None)
-    return [
-        replace(event, at_s=at_s) for state in (roles, cuts, others) for event in state.values()
-    ]
+    latest = [*roles.values(), *cuts.values(), *others.values()]
+    return [replace(event, at_s=at_s, reason=EARLIER) for event in latest]

@@ -14,7 +14,7 @@ from raycons.charts.events import Event, Kind
 
 EVENTFUL = frozenset((Kind.ROLE, Kind.CRASHED, Kind.RESTARTED, Kind.CUT, Kind.HEALED, Kind.CHOSEN))
 EVENTFUL_SHARE = 0.65  # the share of the width for eventful times
-MERGE_GAP_S = 0.04  # events this close to each other are combined
+MERGE_GAP_S = 0.04  # events this close to each other, or within a round trip, are combined
 MARGIN_S = 0.002  # before and after an eventful time
 
 
@@ -66,7 +66,7 @@ def make_time_scale(events: Sequence[Event], begin_s: float, end_s: float) -> Ti
         for event in events
         if not has_roles or (event.kind in EVENTFUL and event.at_s > begin_s)
     ]
-    moments = _eventful_intervals(times_s, begin_s, end_s)
+    moments = _eventful_intervals(times_s, begin_s, end_s, max(MERGE_GAP_S, _round_trip_s(events)))
     slow_s = sum(end - begin for begin, end in moments)
     calm_s = end_s - begin_s - slow_s
     if not moments or slow_s > calm_s:
@@ -84,13 +84,21 @@ def make_time_scale(events: Sequence[Event], begin_s: float, end_s: float) -> Ti
     return TimeScale(stretches)
 
 
+def _round_trip_s(events: Sequence[Event]) -> float:
+    """Roughly that of the longest link. Slower messages have waited, as for a paused member."""
+    sent_s = {event.message: event.at_s for event in events if event.kind is Kind.SENT}
+    received = (e for e in events if e.kind is Kind.RECEIVED and e.message in sent_s)
+    delays_s = sorted(event.at_s - sent_s[event.message] for event in received) or [0.0]
+    return 2.2 * delays_s[len(delays_s) * 3 // 4]
+
+
 def _eventful_intervals(
-    times_s: Sequence[float], begin_s: float, end_s: float
+    times_s: Sequence[float], begin_s: float, end_s: float, gap_s: float
 ) -> list[tuple[float, float]]:
     moments: list[tuple[float, float]] = []
     for at_s in sorted(times_s):
         begin, end = max(begin_s, at_s - MARGIN_S), min(end_s, at_s + MARGIN_S)
-        if moments and begin - moments[-1][1] < MERGE_GAP_S:
+        if moments and begin - moments[-1][1] < gap_s:
             moments[-1] = moments[-1][0], end
         else:
             moments.append((begin, end))

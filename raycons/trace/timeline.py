@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from raycons.charts.events import Kind, describe_term, term_noun
 from raycons.charts.style import LIGHT
 from raycons.charts.svg import escape
 from raycons.trace import link_row
-from raycons.trace.assets import PLAIN_STYLE, STYLE
+from raycons.trace.assets import PLAIN_STYLE, STYLE, THEMED_STYLE
 from raycons.trace.spans import (
     DOWN,
     PAUSED,
@@ -72,19 +72,28 @@ def responsive_svg(trace: Trace) -> str:
     )
 
 
-def plain_svg(parts: Iterable[str], height: int, description: str, left: int = MARGIN) -> str:
+def plain_svg(
+    parts: Iterable[str],
+    height: int,
+    description: str,
+    left: int = MARGIN,
+    width: int = SAVED_WIDTH,
+) -> str:
     """A picture of these parts, with a margin, and with pixels instead of percentages."""
-    body = re.sub(
-        r'"([\d.]+)%"', lambda m: f'"{float(m[1]) * SAVED_WIDTH / 100:.2f}"', "".join(parts)
-    )
-    width, height = left + SAVED_WIDTH + MARGIN, height + 2 * MARGIN
+    body = re.sub(r'"([\d.]+)%"', lambda m: f'"{float(m[1]) * width / 100:.2f}"', "".join(parts))
+    width, height = left + width + MARGIN, height + 2 * MARGIN
     size = f'width="{width}" height="{height}"'
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" class="raycons-timeline" role="img" {size}'
         f' viewBox="-{left} -{MARGIN} {width} {height}" aria-label="{escape(description)}">'
-        f'<style>{PLAIN_STYLE}</style><rect x="-{left}" y="-{MARGIN}" {size} fill="#fff"/>'
-        f"{body}</svg>\n"
+        f'<style>{PLAIN_STYLE}</style><rect class="paper" x="-{left}" y="-{MARGIN}" {size}'
+        f' fill="#fff"/>{body}</svg>\n'
     )
+
+
+def themed(plain: str) -> str:
+    """A picture from `plain_svg` for browsers only, which turns dark on a dark page."""
+    return plain.replace(PLAIN_STYLE, THEMED_STYLE, 1)
 
 
 def _parts(trace: Trace, kinds: Collection[str]) -> Iterator[str]:
@@ -242,22 +251,26 @@ def _round_up(seconds: float) -> float:
     return next(factor * power for factor in (1, 2, 5, 10) if factor * power >= seconds * 0.999)
 
 
-def legend(trace: Trace, y: int, kind: str) -> Iterator[str]:
-    """The colors of the roles that occur, and the meaning of a dashed frame."""
-    for name, style, x, line in _legend_entries(trace, kind):
+def legend(trace: Trace, y: int, kind: str, more: Mapping[str, str] = {}) -> Iterator[str]:
+    """The colors of the roles that occur, the meaning of a dashed frame, and `more` classes."""
+    for name, style, x, line in _legend_entries(trace, kind, more):
         base = y + LEGEND_LINE * line
         yield (
             f'<g class="{kind}"><g {style}><rect x="{x:.0f}" y="{base - 9}" width="10" height="10"'
-            f'/></g><text class="soft" x="{x + 14:.0f}" y="{base}">{escape(name)}</text></g>'
+            f' rx="{5 * (name in more)}"/></g>'
+            f'<text class="soft" x="{x + 14:.0f}" y="{base}">{escape(name)}</text></g>'
         )
 
 
-def legend_height(trace: Trace, kind: str) -> int:
+def legend_height(trace: Trace, kind: str, more: Mapping[str, str] = {}) -> int:
     """The height of the legend, in pixels."""
-    return LEGEND_LINE * max((line + 1 for *_, line in _legend_entries(trace, kind)), default=0)
+    lines = (line + 1 for *_, line in _legend_entries(trace, kind, more))
+    return LEGEND_LINE * max(lines, default=0)
 
 
-def _legend_entries(trace: Trace, kind: str) -> Iterator[tuple[str, str, float, int]]:
+def _legend_entries(
+    trace: Trace, kind: str, more: Mapping[str, str]
+) -> Iterator[tuple[str, str, float, int]]:
     styles = _role_styles(trace)
     reasons = {
         "reaches no majority" if event.text.startswith("cut off from") else event.words
@@ -266,6 +279,7 @@ def _legend_entries(trace: Trace, kind: str) -> Iterator[tuple[str, str, float, 
     }
     if reasons:
         styles[", or ".join(sorted(reasons))] = 'class="cut"'
+    styles |= {name: f'class="{style}"' for name, style in more.items()}
     x, line = 1.0, 0
     for name, style in styles.items():
         width = 26 + len(name) * CHARACTER_WIDTH * 0.92

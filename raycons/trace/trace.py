@@ -14,6 +14,7 @@ from raycons.runtime.member.monitoring.message_text import HEARTBEAT
 from raycons.trace import chrome, elections, page, shiviz, timeline
 from raycons.trace.elections import Election
 from raycons.trace.pairing import drop_partial_messages
+from raycons.trace.sampling import important_messages
 from raycons.trace.spans import state_at
 from raycons.trace.text import event_log
 from raycons.trace.time_scale import make_time_scale
@@ -100,9 +101,15 @@ class Trace:
             events = [event for event in events if not event.text.startswith(HEARTBEAT)]
         if len(events) > CHART_EVENTS:
             scale = make_time_scale(self.events, self.begin_s, self.end_s)
-            events = [event for event in events if scale.is_slow(event.at_s)][-CHART_EVENTS:]
-            title = "Messages around faults and elections"
-            if events and len(events) == CHART_EVENTS:
+            near = sum(e.kind is Kind.SENT and scale.is_slow(e.at_s) for e in events)
+            others = sum(not event.message for event in events)
+            kept = important_messages(
+                events, min(near or CHART_EVENTS, (CHART_EVENTS - others) // 2)
+            )
+            events = [event for event in events if not event.message or event.message in kept]
+            title = "Messages around faults and elections" if others else "The first messages"
+            if len(events) > CHART_EVENTS:
+                events = events[-CHART_EVENTS:]
                 title += f", from {events[0].at_s:.3f} s on"
         events = drop_partial_messages(events, self.events)
         return Chart(events, self.members, title, since_s=0.0, roles=self.roles)

@@ -11,9 +11,9 @@ from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.trace.time_scale import percent
 from raycons.trace.timeline import heading
 
-MAX_COLUMNS = 20
+COLUMN = 38  # pixels, at least
 HEAD, ROW, CELL = 42, 28, 23  # pixels
-NAMES, NAMES_WITH_ROLES = 0.06, 0.125  # their share of the width
+NAMES, NAMES_WITH_ROLES = 34, 100  # pixels
 
 
 def height(logs: Mapping[ReplicaId, MemberLog]) -> int:
@@ -21,7 +21,9 @@ def height(logs: Mapping[ReplicaId, MemberLog]) -> int:
     return HEAD + ROW * len(logs) + 4
 
 
-def columns(logs: Mapping[ReplicaId, MemberLog], lost: Index = 0) -> list[Index | None]:
+def columns(
+    logs: Mapping[ReplicaId, MemberLog], lost: Index = 0, limit: int = 20
+) -> list[Index | None]:
     """The indexes to show; None stands for omitted ones.
 
     Long logs are reduced to the places where a term, a log or its committed part ends. If those are
@@ -31,7 +33,7 @@ def columns(logs: Mapping[ReplicaId, MemberLog], lost: Index = 0) -> list[Index 
     [1, None, 49, 50, None, 88, None, 90]
     """
     wanted = {index for log in logs.values() for index in log.terms}
-    if len(_with_gaps(wanted)) > MAX_COLUMNS:
+    if len(_with_gaps(wanted)) > limit:
         wanted = {
             index
             for terms, commit in logs.values()
@@ -39,8 +41,8 @@ def columns(logs: Mapping[ReplicaId, MemberLog], lost: Index = 0) -> list[Index 
             if index in (commit, lost) or not terms.get(index - 1) == term == terms.get(index + 1)
         }
     center = lost or max(wanted)
-    nearest = sorted(wanted, key=lambda index: abs(index - center))[:MAX_COLUMNS]
-    while len(_with_gaps(set(nearest))) > MAX_COLUMNS:
+    nearest = sorted(wanted, key=lambda index: abs(index - center))[:limit]
+    while len(_with_gaps(set(nearest))) > limit:
         nearest.pop()
     return _with_gaps(set(nearest))
 
@@ -53,15 +55,18 @@ def _with_gaps(indexes: set[Index]) -> list[Index | None]:
 
 
 def draw(
-    logs: Mapping[ReplicaId, MemberLog], roles: Mapping[str, str], lost: Index, top: int
+    logs: Mapping[ReplicaId, MemberLog], roles: Mapping[str, str], lost: Index, top: int, room: int
 ) -> Iterator[str]:
-    """The grid, with a frame around the index of a `lost` entry."""
-    shown = columns(logs, lost)
+    """The grid, with a frame around the index of a `lost` entry. `room` is its width in pixels."""
+    names = NAMES_WITH_ROLES if roles else NAMES
+    count = (room - names) // COLUMN
+    shown = columns(logs, lost, count)
     terms = sorted({term for log in logs.values() for term in log.terms.values()})
     noun = term_noun(*map(format_term, terms))
-    yield heading("logs", f"each entry shows its {noun}; a bar marks the commit index", top + 16)
-    margin = NAMES_WITH_ROLES if roles else NAMES
-    width = (0.99 - margin) / MAX_COLUMNS
+    bar = "a bar marks the commit index" if room > 400 else "bar: committed"
+    yield heading("logs", f"each entry shows its {noun}; {bar}", top + 16)
+    margin = names / room
+    width = (0.99 - margin) / count
     rows = {id: top + HEAD + ROW * place for place, id in enumerate(logs)}
     for id, y in rows.items():
         yield heading(member_label(id), roles.get(member_label(id), ""), y + 16)

@@ -1,33 +1,40 @@
 """Draws an experiment as SVG: faults, roles, throughput and latency on one linear time axis."""
 
 import math
+import textwrap
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
-from statistics import median, median_low
+from random import Random
+from statistics import median_low
 from typing import NamedTuple
 
 from raycons.charts.events import Event, Kind
 from raycons.charts.plot import Scale, scale, ticks
-from raycons.charts.svg import text_with_halo
+from raycons.charts.svg import escape, text_with_halo
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.lab.experiments import log_grid
 from raycons.lab.experiments.calls import Period
 from raycons.lab.experiments.contract import MemberLog
 from raycons.trace import link_row, timeline
-from raycons.trace.spans import RUNNING
-from raycons.trace.time_scale import TimeScale, make_time_scale, percent
-from raycons.trace.timeline import CHARACTER_WIDTH, SAVED_WIDTH, heading
+from raycons.trace.page import responsive_image
+from raycons.trace.spans import RUNNING, fault_periods
+from raycons.trace.time_scale import make_time_scale
+from raycons.trace.timeline import CHARACTER_WIDTH, SAVED_WIDTH
 from raycons.trace.trace import Trace
 from raycons.util.formatting import format_duration, format_short
 
 LINE = 15  # pixels: the height of a line of text
-PLOT = 84  # and of a plot
-PLOT_ROW = 2 * LINE + 4 + PLOT
+RATE_PLOT, LATENCY_PLOT = 70, 110  # and of the plots
+WIDTHS = {"narrow": 330, "wide": SAVED_WIDTH}
 MAX_LABEL_LINES = 8
 MAX_NAMED_CUTS = 2  # at one time; the row of links shows more of them better
 MAX_BINS = 200
-LONG_WAIT = 1.5  # times the usual latency
-OPERATIONS_PER_BIN = 3  # of each client, for a median and a maximum
+MAX_POINTS = 2000  # in one plot
+LONG_WAIT = 1.5  # times the latency of the client's operations before and after it
+ROUNDING_S = 1e-9
+POINT_STYLES = {"write": "write", "read": "read", "failed": "failed", "still waiting": "waiting"}
+FAULT_STYLES = {"crash, pause or cut": "outage", "slow disk or link": "slowdown"}
 
 Mark = tuple[float, str]
 AXIS_WIDTH = 42  # pixels, left of the plots
@@ -47,62 +54,182 @@ class OperationRow(NamedTuple):
     error: str | None
     location: str | None = None
 
+    @property
+    def end_s(self) -> float:
+        """When it ended, or else the present."""
+        return self.start_s + self.latency_ms / 1e3
+
+    @property
+    def outcome(self) -> str:
+        """Its kind if it succeeded; one of `POINT_STYLES`."""
+        if self.error in ("Pending", "Unanswered"):
+            return "still waiting"
+        return self.kind if self.ok else "failed"
+
 
 class Picture(NamedTuple):
-    """A plain SVG, with its height in pixels and its text alternative."""
+    """What the picture shows."""
 
-    svg: str
-    height: int
-    description: str
+    title: str
+    trace: Trace
+    marks: Sequence[Mark] = ()
+    operations: Sequence[OperationRow] = ()
+    logs: Mapping[ReplicaId, MemberLog] = {}
+    lost: Index = 0  # an entry to point out in the logs
+    labels: Mapping[str, str] = {}  # of each member, its region or ""
+    idle: Sequence[Period] = ()
+    outages: Sequence[Period] = ()
+    dropped: int = 0
+
+    @property
+    def description(self) -> str:
+        """The text alternative."""
+        steps = "".join(f" At {at_s:.3f} s: {text}." for at_s, text in self.marks[:40])
+        return f"Roles, throughput and latency of {self.title}.{steps}"
+
+    @property
+    def svg(self) -> str:
+        """The picture as plain SVG."""
+        return _Drawing(self, "wide").render()
+
+    def html(self) -> str:
+        """The picture as a part of a page, which suits its width and its colors."""
+        narrow, wide = (timeline.themed(_Drawing(self, kind).render()) for kind in WIDTHS)
+        return responsive_image(narrow, wide, self.description)
 
 
-def draw(
-    title: str,
-    trace: Trace,
-    marks: Sequence[Mark],
-    operations: Sequence[OperationRow],
-    logs: Mapping[ReplicaId, MemberLog],
-    lost: Index,
-    labels: Mapping[str, str] = {},
-    *,
-    idle: Sequence[Period] = (),
-    dropped: int = 0,
-) -> Picture:
-    """The picture; `lost` is an entry to point out in the logs, or 0. `labels` name regions."""
-    events = [*_initial_roles(trace, labels), *trace.events]
-    trace = Trace(
-        events, begin_s=trace.begin_s, end_s=trace.end_s, labels=labels, roles=trace.roles
-    )
-    scale = make_time_scale([], trace.begin_s, trace.end_s)
-    placed = list(_place_labels(_merge_cuts(marks, trace.end_s), scale))
-    top = 24 + LINE * max((line + 1 for _, _, line in placed), default=0)
-    parts = [heading(title, "", 14), *timeline.member_rows(trace, scale, top, ["wide"])]
-    y = top + timeline.ROW * len(trace.members) + link_row.height(trace)
-    located: dict[str, list[OperationRow]] = {}
-    for each in operations:
-        located.setdefault(each.location or "", []).append(each)
-    if operations:
-        parts += _throughput(located.values(), dropped, trace.end_s, y)
-        parts += _idle_bands(idle, scale, y)
-        y += PLOT_ROW
-    axis = latency_axis([each.latency_ms for each in operations if each.ok], PLOT)
-    for location, local in sorted(located.items()):
-        name = f"latency at {labels.get(location) or location}" if location else "latency"
-        parts += _latency(name, local, axis, trace.end_s, y)
-        parts += _idle_bands(idle, scale, y)
-        y += PLOT_ROW
-    parts += [_mark_line(place, 22 + LINE * line, y) for place, _, line in placed]
-    parts += [_label(place, text, 33 + LINE * line) for place, text, line in placed]
-    parts += timeline.time_axis(scale, y + 15, "wide")
-    parts += timeline.legend(trace, y + 38, "wide")
-    y += 34 + timeline.legend_height(trace, "wide")
-    if any(log.terms for log in logs.values()):
-        parts += log_grid.draw(logs, trace.roles, lost, y)
-        y += log_grid.height(logs)
-    steps = "".join(f" At {at_s:.3f} s: {text}." for at_s, text in marks[:40])
-    description = f"Roles, throughput and latency of {title}.{steps}"
-    svg = timeline.plain_svg(parts, y, description, AXIS_WIDTH if operations else timeline.MARGIN)
-    return Picture(svg, y + 2 * timeline.MARGIN, description)
+class _Drawing:
+    """Draws one version of a picture from top to bottom."""
+
+    def __init__(self, picture: Picture, kind: str) -> None:
+        old = picture.trace
+        events = [*_initial_roles(old, picture.labels), *old.events]
+        self.trace = Trace(
+            events, begin_s=old.begin_s, end_s=old.end_s, labels=picture.labels, roles=old.roles
+        )
+        self.picture, self.kind, self.width = picture, kind, WIDTHS[kind]
+        self.scale = make_time_scale([], old.begin_s, old.end_s)
+        self.faults = fault_periods(self.trace) if picture.operations else {}
+        self.parts: list[str] = []
+        self.y = 0
+
+    def render(self) -> str:
+        picture, trace, kind = self.picture, self.trace, self.kind
+        self._text("name", picture.title)
+        top, placed = self.y + 7, list(self._place_marks())
+        self.y += 9 + LINE * max((line + 1 for *_, line in placed), default=0)
+        self.parts += timeline.member_rows(trace, self.scale, self.y, [kind])
+        self.y += timeline.ROW * len(trace.members) + link_row.height(trace)
+        located: dict[str, list[OperationRow]] = {}
+        for each in picture.operations:
+            located.setdefault(each.location or "", []).append(each)
+        if located:
+            self._throughput()
+        for location, local in sorted(located.items()):
+            place = picture.labels.get(location) or location
+            self._latency(f"latency at {place}" if place else "latency", local)
+        for x, _, _, line in placed:
+            ends = f'y1="{top + LINE * line}" y2="{self.y}"'
+            self.parts.insert(0, f'<line class="fault" x1="{x:.1f}" x2="{x:.1f}" {ends}/>')
+        for _, left, text, line in placed:
+            position = f'x="{left + 4:.1f}" y="{top + 11 + LINE * line}"'
+            self.parts.append(text_with_halo("step", position, text))
+        self._axis_and_legend()
+        if any(log.terms for log in picture.logs.values()):
+            self.parts += log_grid.draw(picture.logs, trace.roles, picture.lost, self.y, self.width)
+            self.y += log_grid.height(picture.logs)
+        left = AXIS_WIDTH if located else timeline.MARGIN
+        return timeline.plain_svg(self.parts, self.y, picture.description, left, self.width)
+
+    def _x(self, at_s: float) -> float:
+        return self.width * self.scale.position(at_s)
+
+    def _text(self, style: str, text: str) -> None:
+        for line in textwrap.wrap(text, int(self.width / CHARACTER_WIDTH) - 3):
+            self.y += LINE
+            self.parts.append(f'<text class="{style}" x="1" y="{self.y}">{escape(line)}</text>')
+
+    def _place_marks(self) -> Iterator[tuple[float, float, str, int]]:
+        """The position of each mark, and the left end, text and line of its label, if it fits."""
+        ends = [-1.0] * MAX_LABEL_LINES
+        for at_s, text in _merge_cuts(self.picture.marks, self.trace.end_s):
+            x, width = self._x(at_s), (len(text) + 1) * CHARACTER_WIDTH
+            left = x if x + width <= self.width else max(0.0, x - width)
+            line = next((line for line, end in enumerate(ends) if end < left), None)
+            if line is None:
+                yield x, left, "", MAX_LABEL_LINES - 1
+            else:
+                ends[line] = left + width
+                yield x, left, text, line
+
+    def _throughput(self) -> None:
+        picture = self.picture
+        values = rates(picture.operations, self.trace.end_s, [*picture.outages, *picture.idle])
+        axis, peak, dropped = rate_axis(values, RATE_PLOT), max(values), picture.dropped
+        has_succeeded = any(each.ok for each in picture.operations)
+        notes = ["operations per second" if has_succeeded else "no operation succeeded"]
+        notes += [f"a peak of {format_short(peak)} is cut off"] if peak > 1.01 * axis.most else []
+        notes += [f"{dropped:,} dropped, because the backlog was full"] if dropped else []
+        self._frame("throughput", "; ".join(notes), RATE_PLOT)
+        if peak:
+            self.parts += [_bars(values, axis, self.width, self.y), *_grid_lines(axis, self.y)]
+
+    def _latency(self, name: str, operations: Sequence[OperationRow]) -> None:
+        shown = sample(operations)
+        axis = latency_axis([each.latency_ms for each in shown], LATENCY_PLOT)
+        note = "ms, by start time" + ", log scale" * axis.is_log
+        if len(shown) < len(operations):
+            note += f"; {len(shown):,} of {len(operations):,}, including the slowest"
+        self._frame(name, note, LATENCY_PLOT)
+        self.parts += _grid_lines(axis, self.y, latency_label)
+        size = 5 if len(shown) < self.width / 2 else 3
+        for outcome, style in POINT_STYLES.items():
+            # A very short line with round caps is a dot, in a third of the bytes of a circle.
+            if dots := "".join(
+                f"M{self._x(each.start_s):.1f} {self.y - axis.at(each.latency_ms):.1f}h.01"
+                for each in shown
+                if each.outcome == outcome
+            ):
+                self.parts.append(
+                    f'<path class="points {style}" stroke-width="{size}" d="{dots}"/>'
+                )
+
+    def _frame(self, name: str, note: str, height: int) -> None:
+        """The heading and the background of a plot, whose base is then at `y`."""
+        self.y += 7
+        if (len(name) + len(note)) * CHARACTER_WIDTH < self.width:
+            self.y += LINE
+            self.parts.append(timeline.heading(name, note, self.y))
+        else:
+            self._text("name", name)
+            self._text("soft", note)
+        top = self.y + 12
+        self.y = top + height
+
+        def bands(style: str, periods: Iterable[Period]) -> str:  # one shape, evenly shaded
+            boxes = (
+                f"M{self._x(a):.1f} {top}H{self._x(b):.1f}v{height}H{self._x(a):.1f}z"
+                for a, b in periods
+            )
+            return f'<path class="{style}" d="{"".join(boxes)}"/>'
+
+        self.parts += [bands(style, periods) for style, periods in self.faults.items()]
+        for left, right in ((self._x(a), self._x(b)) for a, b in self.picture.idle):
+            size = f'width="{right - left:.1f}" height="{height}"'
+            self.parts.append(f'<rect class="idle" x="{left:.1f}" y="{top}" {size}/>')
+            place = f'x="{(left + right) / 2:.1f}" y="{top + height // 2 + 4}" text-anchor="middle"'
+            room = (right - left) / CHARACTER_WIDTH
+            if fitting := [text for text in ("clients idle", "idle") if len(text) < room]:
+                self.parts.append(f'<text class="soft" {place}>{fitting[0]}</text>')
+        self.parts.append(f'<line class="tick" x1="0" x2="100%" y1="{self.y}" y2="{self.y}"/>')
+
+    def _axis_and_legend(self) -> None:
+        outcomes = {each.outcome for each in self.picture.operations}
+        more = {name: style for name, style in POINT_STYLES.items() if name in outcomes}
+        more |= {name: style for name, style in FAULT_STYLES.items() if style in self.faults}
+        self.parts += timeline.time_axis(self.scale, self.y + 15, self.kind)
+        self.parts += timeline.legend(self.trace, self.y + 38, self.kind, more)
+        self.y += 34 + timeline.legend_height(self.trace, self.kind, more)
 
 
 def _initial_roles(trace: Trace, members: Iterable[str]) -> list[Event]:
@@ -127,148 +254,75 @@ def _merge_cuts(marks: Sequence[Mark], end_s: float) -> list[Mark]:
     return merged
 
 
-def _place_labels(marks: Sequence[Mark], scale: TimeScale) -> Iterator[tuple[float, str, int]]:
-    """The position, text and line of each label. One that finds no room has no text."""
-    ends = [-1.0] * MAX_LABEL_LINES
-    for at_s, text in marks:
-        place = scale.position(at_s)
-        left = place if _fits_right(place, text) else place - _width(text)
-        line = next((line for line, end in enumerate(ends) if end < left), None)
-        if line is None:
-            yield place, "", MAX_LABEL_LINES - 1
-        else:
-            ends[line] = left + _width(text)
-            yield place, text, line
+def sample(operations: Sequence[OperationRow]) -> Sequence[OperationRow]:
+    """Of too many, the slowest overall, the slowest of each time and outcome, and random others."""
+    if len(operations) <= MAX_POINTS:
+        return operations
+    ranked = sorted(operations, key=lambda each: each.latency_ms)
+    bin_s = max(each.end_s for each in operations) / MAX_BINS
+    slowest = {(each.start_s // bin_s, each.outcome): n for n, each in enumerate(ranked)}
+    kept = {*slowest.values(), *range(len(ranked))[-MAX_POINTS // 10 :]}
+    kept.update(Random(0).sample(range(len(ranked)), MAX_POINTS - len(kept)))
+    return [ranked[number] for number in sorted(kept)]
 
 
-def _width(text: str) -> float:
-    return (len(text) + 1) * CHARACTER_WIDTH / SAVED_WIDTH
-
-
-def _fits_right(place: float, text: str) -> bool:
-    return place + _width(text) <= 1
-
-
-def _mark_line(place: float, top: int, bottom: int) -> str:
-    x = percent(place)
-    return f'<line class="fault" x1="{x}" x2="{x}" y1="{top}" y2="{bottom}"/>'
-
-
-def _label(place: float, text: str, y: int) -> str:
-    side = 'dx="4"' if _fits_right(place, text) else 'dx="-4" text-anchor="end"'
-    return text_with_halo("step", f'x="{percent(place)}" {side} y="{y}"', text)
-
-
-def _end_s(operation: OperationRow) -> float:
-    return operation.start_s + operation.latency_ms / 1e3
-
-
-def _usual_s(operations: Sequence[OperationRow]) -> float:
+def _usual_s(done: Sequence[OperationRow]) -> float:
     """The usual latency or, at a low rate, the usual time between operations."""
-    done = [each for each in operations if each.ok]
     starts_s = sorted(each.start_s for each in done)
     spacing_s = median_low([later - earlier for earlier, later in pairwise(starts_s)] or [0.0])
     latencies_ms = sorted(one.latency_ms for one in [e for e in done if e.kind == "write"] or done)
     # Not the median: in an open loop, most operations can have waited for the same outage.
-    return max(1e-9, spacing_s, latencies_ms[len(latencies_ms) // 10] / 1e3 if done else 0.0)
+    return max(spacing_s, latencies_ms[len(latencies_ms) // 10] / 1e3 if done else 0.0)
 
 
-def rates(operations: Sequence[OperationRow], end_s: float) -> list[float]:
+def rates(
+    operations: Sequence[OperationRow], end_s: float, gaps: Sequence[Period] = ()
+) -> list[float]:
     """The successful operations per second, in intervals of equal length.
 
-    Each operation is spread over its duration and any idle time before it: counting it where it
-    ends would show peaks that the clients cannot reach. A long wait stays empty until near its end,
-    unless the client's previous operation was about as slow.
+    Each operation is spread over the time after its end: counting it where it ends would show peaks
+    that the clients cannot reach, and gaps between them. Nothing is spread into the `gaps`, which
+    are the outages and the idle times.
     """
-    bin_s, usual_s = end_s / MAX_BINS, _usual_s(operations)
+    done = sorted((each for each in operations if each.ok), key=lambda each: each.end_s)
+    bin_s, usual_s = end_s / MAX_BINS, _usual_s(done)
+    stops = sorted([*gaps, (end_s, math.inf)])
     totals = [0.0] * MAX_BINS
-    previous_s = 0.0
-    latest: dict[int, OperationRow] = {}  # by client
-    for each in sorted((each for each in operations if each.ok), key=_end_s):
-        done_s, before = _end_s(each), latest.get(each.client, each)
-        latest[each.client] = each
-        # Operations that overlap can have waited for the same outage.
-        expected_s = before.latency_ms / 1e3 if _end_s(before) <= each.start_s + 1e-9 else 0.0
-        length_s = done_s - min(each.start_s, previous_s or done_s - usual_s)
-        if not 0 < length_s <= LONG_WAIT * max(usual_s, expected_s):
-            length_s = usual_s
-        begin, end = (done_s - length_s) / bin_s, done_s / bin_s
-        for place in range(max(0, int(begin)), min(MAX_BINS, math.ceil(end))):
-            totals[place] += (min(end, place + 1) - max(begin, place)) / length_s
-        previous_s = done_s
-    return totals
-
-
-def _throughput(
-    groups: Iterable[Sequence[OperationRow]], dropped: int, end_s: float, y: int
-) -> Iterator[str]:
-    values = [sum(each) for each in zip(*(rates(group, end_s) for group in groups), strict=True)]
-    axis, peak = rate_axis(values, PLOT), max(values)
-    notes = ["operations per second" if peak else "no operation succeeded"]
-    notes += [f"a peak of {format_short(peak)} is cut off"] if peak > 1.01 * axis.most else []
-    notes += [f"{dropped:,} dropped, because the backlog was full"] if dropped else []
-    yield _frame("throughput", "; ".join(notes), y)
-    yield _bars(values, axis, "rate", y)
-    yield from _grid_lines(axis, y + PLOT_ROW) if peak else ()
-
-
-def _latency(
-    name: str, operations: Sequence[OperationRow], axis: Scale, end_s: float, y: int
-) -> Iterator[str]:
-    bin_count = min(MAX_BINS, math.ceil(end_s / (OPERATIONS_PER_BIN * _usual_s(operations))))
-    bins: list[list[float]] = [[] for _ in range(bin_count)]
-    failing = [0.0] * SAVED_WIDTH  # by pixel
-
-    def place(at_s: float, count: int) -> int:
-        return max(0, min(count - 1, int(count * at_s / end_s)))
-
-    for each in operations:
-        if each.ok:
-            bins[place(_end_s(each), MAX_BINS) * bin_count // MAX_BINS].append(each.latency_ms)
+    following: dict[int, list[OperationRow]] = {}  # by client, its next two
+    next_s = math.inf  # the next success of any client
+    for each in reversed(done):
+        done_s, later = each.end_s, following.get(each.client, [])
+        following[each.client] = [each, *later[:1]]
+        own_s = max(each.latency_ms / 1e3, usual_s, ROUNDING_S)
+        if not later:
+            until_s = done_s + own_s
+        elif later[0].start_s < done_s - ROUNDING_S:  # an open loop, where waits can pile up
+            until_s = max(done_s + usual_s, min(next_s, done_s + own_s))
+        elif later[0].latency_ms > LONG_WAIT * max(
+            [1e3 * own_s, *(it.latency_ms for it in later[1:])]
+        ):
+            until_s = later[0].start_s + own_s  # the rest of a single long wait stays empty
         else:
-            first, last = place(each.start_s, SAVED_WIDTH), place(_end_s(each), SAVED_WIDTH)
-            failing[first : last + 1] = [1.0] * (last + 1 - first)
-    # A bin can be wide, and must not reach into an outage.
-    bins = [
-        bins[number * bin_count // MAX_BINS] if rate else []
-        for number, rate in enumerate(rates(operations, end_s))
-    ]
-    notes = ["ms, median and maximum" + ", log scale" * axis.is_log] if any(bins) else []
-    notes += ["red: operations that failed or are still waiting"] if any(failing) else []
-    yield _frame(name, "; ".join(notes), y)
-    yield _bars(failing, Scale(0, 1, False, 0, PLOT), "failed", y)
-    yield _bars([max(each, default=0.0) for each in bins], axis, "slowest", y)
-    yield _bars([median(each or [0.0]) for each in bins], axis, "median", y)
-    yield from _grid_lines(axis, y + PLOT_ROW, latency_label) if any(bins) else ()
+            until_s = later[0].end_s
+        length_s, next_s = max(until_s - done_s, ROUNDING_S), done_s
+        stop_s = stops[bisect_left(stops, done_s + ROUNDING_S, key=lambda gap: gap[1])][0]
+        if stop_s > done_s - ROUNDING_S:  # otherwise it is a read, while writes wait
+            until_s = min(until_s, stop_s)
+        begin, end = done_s / bin_s, until_s / bin_s
+        for place in range(int(begin), min(MAX_BINS, math.ceil(end))):
+            totals[place] += (min(end, place + 1) - max(begin, place)) / length_s
+    return [round(total, 3) for total in totals]
 
 
-def _idle_bands(idle: Iterable[Period], scale: TimeScale, y: int) -> Iterator[str]:
-    top = y + PLOT_ROW - PLOT
-    for start_s, end_s in idle:
-        left, right = scale.position(start_s), scale.position(end_s)
-        size = f'width="{percent(right - left)}" height="{PLOT}"'
-        yield f'<rect class="idle" x="{percent(left)}" y="{top}" {size}/>'
-        place = f'x="{percent((left + right) / 2)}" y="{top + PLOT // 2 + 4}" text-anchor="middle"'
-        if fitting := [text for text in ("clients idle", "idle") if _width(text) < right - left]:
-            yield f'<text class="soft" {place}>{fitting[0]}</text>'
-
-
-def _frame(name: str, note: str, y: int) -> str:
-    base = f'<line class="tick" x1="0" x2="100%" y1="{y + PLOT_ROW}" y2="{y + PLOT_ROW}"/>'
-    return heading(name, note, y + 22) + base
-
-
-def _bars(values: Sequence[float], axis: Scale, kind: str, y: int) -> str:
+def _bars(values: Sequence[float], axis: Scale, width: int, base: int) -> str:
     """Adjacent bars as one shape, which has no seams. Any value above zero is visible."""
-    if not any(values):
-        return ""
     heights = [value and max(1.0, round(axis.at(value), 1)) for value in values]
     steps = "".join(
-        f"H{SAVED_WIDTH * place / len(values):.1f}V{y + PLOT_ROW - height:.1f}"
+        f"H{width * place / len(values):.1f}V{base - height:.1f}"
         for place, (before, height) in enumerate(pairwise([0.0, *heights, 0.0]))
         if height != before
     )
-    return f'<path class="{kind}" d="M0 {y + PLOT_ROW}{steps}z"/>'
+    return f'<path class="rate" d="M0 {base}{steps}z"/>'
 
 
 def rate_axis(rates: Sequence[float], height: int) -> Scale:
@@ -277,23 +331,23 @@ def rate_axis(rates: Sequence[float], height: int) -> Scale:
     >>> rate_axis([100] * 99 + [200], 80).most, rate_axis([100] * 99 + [9000], 80).most
     (200.0, 150.0)
     """
-    busy = sorted((round(rate, 6) for rate in rates if rate), reverse=True) or [1.0]
+    busy = sorted((rate for rate in rates if rate), reverse=True) or [1.0]
     level = busy[min(math.ceil(SPIKE_SHARE * len(busy)), len(busy) - 1)]
     return scale([0, 1.5 * level if busy[0] > SPIKE * level else busy[0]], 0, height)
 
 
 def latency_axis(latencies_ms: Sequence[float], height: int) -> Scale:
-    """An axis for all latencies, which is logarithmic if some are far above others.
+    """An axis for all latencies. If some are far above others, it is logarithmic, and just fits.
 
-    >>> latency_axis([20, 21, 40], 80)[:3], latency_axis([20, 21, 900], 80)[:3]
-    ((0.0, 40.0, False), (10.0, 1000.0, True))
+    >>> latency_axis([20, 21, 40], 80)[:3], latency_axis([238, 317, 900], 80)[:3]
+    ((0.0, 40.0, False), (200.0, 1000.0, True))
     """
-    values = sorted(ms for ms in latencies_ms if ms > 0) or [1.0]
-    low, high = values[len(values) // 100], values[-1]
+    values = [ms for ms in latencies_ms if ms > 0] or [1.0]
+    low, high = min(values), max(values)
     if high <= SPIKE * low:
         return scale([0, high], 0, height)
-    least = 10.0 ** math.floor(math.log10(low / 1.5))  # so that the lowest bars have some height
-    return Scale(least, scale([high / 1e3, high], 0, height).most, True, 0, height)
+    # `scale` rounds the ends like this only for a wider range.
+    return scale([low, low * 1e6], 0, height)._replace(most=scale([high / 1e6, high], 0, 1).most)
 
 
 def latency_label(latency_ms: float) -> str:

@@ -9,7 +9,6 @@ import math
 import os
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from html import escape
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -37,7 +36,7 @@ from raycons.lab.variants.runner import MessageCounts
 from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.member.monitoring.message_text import format_term
 from raycons.runtime.member.monitoring.trace_recorder import member_label
-from raycons.trace.page import data_uri
+from raycons.trace.page import standalone
 from raycons.trace.trace import MIN_DURATION_S, Trace
 
 if TYPE_CHECKING:
@@ -350,6 +349,14 @@ class ObservedCluster(ScriptedCluster):
     def _trace(self, *, messages: bool) -> Trace:
         start_s = self._start_s
         events = ordered([self._backend.events(messages=messages), self._link_events])
+        for since_s, until_s, _, change in self._faults:
+            if change.action == "remove":  # which ends with a kill that is no crash
+                stop = change.members[0], Kind.CRASHED, ""
+                events = [
+                    e
+                    for e in events
+                    if (e.actor, e.kind, e.text) != stop or not since_s < e.at_s <= until_s
+                ]
         events = [replace(event, at_s=event.at_s - start_s) for event in events]
         end_s = max(self.now, MIN_DURATION_S)
         labels, roles = self._member_labels(), self._separate_roles
@@ -372,8 +379,7 @@ class ObservedCluster(ScriptedCluster):
         if suffix == saved.SUFFIX:
             saved.write(self._snapshot(), file)
         elif suffix == ".html":
-            head = "<!doctype html><meta charset=utf-8><title>Experiment</title>"
-            file.write_text(head + self._repr_html_(), encoding="utf-8")
+            file.write_text(standalone(self._title(), self._repr_html_()), encoding="utf-8")
         else:
             save_picture(self._picture().svg, file)
         keep_for_download(file)
@@ -428,7 +434,8 @@ class ObservedCluster(ScriptedCluster):
         marks = [(fault.start_s, fault.text) for fault in self._causes()]
         marks += [(each.at_s, f"{each.invariant} violated") for each in violations[:1]]
         now = self._backend.now
-        return picture.draw(
+        outages = self._outage_rows(self._calls_since_start(now), [], now, None)
+        return picture.Picture(
             self._title(),
             self._trace(messages=False),
             [(max(0.0, at_s - start_s), text) for at_s, text in marks],
@@ -437,6 +444,7 @@ class ObservedCluster(ScriptedCluster):
             violations[0].entry if violations else 0,
             dict.fromkeys(self._ids, "") | self._member_labels(),  # a `Node` may have no events
             idle=[(a - start_s, b - start_s) for a, b in self._backend.idle(now) if b > start_s],
+            outages=[(at_s, at_s + ms / 1e3) for at_s, ms, *_ in outages],
             dropped=self._backend.dropped,
         )
 
@@ -452,11 +460,7 @@ class ObservedCluster(ScriptedCluster):
         return ", ".join([*parts, f"{self.now:.2f} s"])
 
     def _repr_html_(self) -> str:
-        drawn = self._picture()
-        return (
-            f'<img style="max-width: 100%" src="{data_uri(drawn.svg)}"'
-            f' alt="{escape(drawn.description)}">'
-        )
+        return self._picture().html()
 
     def __repr__(self) -> str:
         return f"<Experiment: {self._title()}>"

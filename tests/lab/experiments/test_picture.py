@@ -9,7 +9,7 @@ import pandas as pd
 import pytest
 
 from raycons.lab import Experiment
-from raycons.lab.experiments.picture import OperationRow, draw, rates
+from raycons.lab.experiments.picture import MAX_POINTS, OperationRow, Picture, rates, sample
 from raycons.trace import Event, Kind, Trace, simulate
 from raycons.trace.logs import decode_runs
 from raycons.trace.spans import spans
@@ -23,44 +23,63 @@ def write(start_s: float, end_s: float, *, ok: bool = True) -> OperationRow:
 @pytest.mark.parametrize(("period_s", "latency_s"), [(0.021, 0.021), (0.1, 0.001)])
 def test_a_steady_client_has_no_peaks(period_s: float, latency_s: float) -> None:
     operations = [write(n * period_s, n * period_s + latency_s) for n in range(100)]
-    steady = rates(operations, 101 * period_s)[:190]
-    assert steady == pytest.approx([1 / period_s] * 190)
+    steady = rates(operations, 101 * period_s)[2:190]
+    assert steady == pytest.approx([1 / period_s] * 188)
 
 
 def test_a_client_that_slows_down_has_a_lower_rate_and_no_outages() -> None:
     fast = [write(n / 100, (n + 1) / 100) for n in range(100)]
     slow = [write(1 + n / 10, 1.1 + n / 10) for n in range(10)]
-    assert rates(fast + slow, 2)[111:] == pytest.approx([10] * 89)
+    assert rates(fast + slow, 2)[100:] == pytest.approx([10] * 100)
 
 
 def test_an_outage_of_one_round_trip_is_visible() -> None:
-    assert not any(rates([write(0, 1), write(1, 2), write(2, 4), write(4, 5)], 5)[81:119])
+    assert not any(rates([write(0, 1), write(1, 2), write(2, 4), write(4, 5)], 5)[120:160])
 
 
 def test_the_backlog_of_an_open_loop_does_not_fill_its_outage() -> None:
     starts_s = [n / 100 for n in range(990)]
     values = rates([write(s, 9.02 if 1 < s < 9 else s + 0.02) for s in starts_s], 10)
-    assert not any(values[21:179])
+    assert not any(values[21:180])
     assert sum(values) * 10 / len(values) == pytest.approx(990, abs=1)
 
 
 def test_one_spike_does_not_flatten_the_panels() -> None:
     starts_s = [n / 100 for n in range(990)]
     operations = [write(s, 6.02 if 3 < s < 6 else s + 0.02) for s in starts_s]
-    picture = ElementTree.fromstring(draw("", Trace([], end_s=10), [], operations, {}, 0).svg)
-    for kind in ("rate", "median"):
-        [bars] = picture.findall(f"*[@class='{kind}']")
-        usual, *_, base = map(float, re.findall(r"V([\d.]+)", bars.attrib["d"]))
-        assert base - usual > 8
-    assert {"0", "50", "10", "100", "1 s"} <= set(picture.itertext())
+    picture = ElementTree.fromstring(Picture("", Trace([], end_s=10), [], operations).svg)
+    [bars] = picture.findall("*[@class='rate']")
+    _, usual, *_, base = map(float, re.findall(r"V([\d.]+)", bars.attrib["d"]))
+    assert base - usual > 8
+    assert {"0", "50", "100", "1 s"} <= set(picture.itertext())
     assert "is cut off" in "".join(picture.itertext())
 
 
-def test_a_wait_without_success_is_red_from_its_start() -> None:
-    svg = draw("", Trace([], end_s=4), [], [write(1, 4, ok=False)], {}, 0).svg
+def points(svg: str, style: str) -> list[tuple[float, float]]:
+    paths = ElementTree.fromstring(svg).findall(f"*[@class='points {style}']")
+    found = re.findall(r"M([\d.]+) ([\d.]+)", "".join(path.attrib["d"] for path in paths))
+    return [(float(x), float(y)) for x, y in found]
+
+
+def test_a_rise_by_a_third_is_visible_next_to_an_outage() -> None:
+    operations = [write(0, 0.238), write(1, 3), write(3, 3.317)]
+    svg = Picture("", Trace([], end_s=4), [], operations).svg
+    before, slowest, after = (y for _, y in points(svg, "write"))
+    assert before - 10 > after > slowest
+
+
+def test_a_sample_keeps_the_slowest_and_a_rare_failure() -> None:
+    operations = [write(n / 1e3, n / 1e3 + 0.02 + n % 7 / 1e3) for n in range(10_000)]
+    slow = [write(5, 6 + n / 100) for n in range(100)]
+    rare = [write(2, 2.1), write(8, 8.001, ok=False)]
+    shown = sample([*operations, *slow, *rare])
+    assert MAX_POINTS / 2 < len(shown) <= MAX_POINTS and {*slow, *rare} <= {*shown}
+
+
+def test_a_failure_is_a_red_point_at_its_start() -> None:
+    svg = Picture("", Trace([], end_s=4), [], [write(1, 4, ok=False)]).svg
     assert_is_plain(svg)
-    [red] = ElementTree.fromstring(svg).findall("*[@class='failed']")
-    assert "H200.0" in red.attrib["d"] and "H800.0" in red.attrib["d"]
+    assert [x for x, _ in points(svg, "failed")] == [200]
     assert "no operation succeeded" in svg
 
 
@@ -88,7 +107,7 @@ def test_regions_label_the_members_and_the_latencies(tmp_path: Path) -> None:
 
 
 def test_a_member_without_events_is_shown_as_running() -> None:
-    assert "m1: running" in draw("", Trace([], end_s=1), [], [], {}, 0, {"m1": ""}).svg
+    assert "m1: running" in Picture("", Trace([], end_s=1), labels={"m1": ""}).svg
 
 
 def test_roles_can_have_any_name_or_be_absent() -> None:

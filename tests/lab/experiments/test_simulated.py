@@ -198,7 +198,7 @@ def test_an_experiment_has_results_before_its_first_step(protocol: str) -> None:
     x = Experiment(protocol, replicas=1, clients=0)
     assert x.operations().empty and x.elections().empty and x.messages().empty
     assert not x.trace().elections
-    assert x._repr_html_().startswith("<img")
+    assert "<img" in x._repr_html_()
 
 
 @pytest.mark.parametrize("rules", [Raft, MultiPaxos])
