@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
 from statistics import median
 from typing import TYPE_CHECKING, Any
 
-from raycons.charts.events import Event, Kind, term_noun, with_fixed_roles
+from raycons.charts.events import LOCAL_IO, Event, Kind, term_noun, with_fixed_roles
 from raycons.charts.style import LIGHT
 from raycons.runtime.member.monitoring.message_text import HEARTBEAT
 from raycons.trace import timeline
-from raycons.trace.links import link_spans
+from raycons.trace.links import describe_faults, link_spans, link_style
 from raycons.trace.logs import decode_runs
-from raycons.trace.sampling import important_messages
-from raycons.trace.spans import displayed_spans, outages
+from raycons.trace.sampling import important_messages, nearest
+from raycons.trace.spans import SYNC, disk_spans, displayed_spans, outages
 from raycons.trace.text import DESCRIBED_KINDS, describe_event
 from raycons.trace.time_scale import TimeScale, make_time_scale
 
@@ -24,7 +25,7 @@ FLIGHT_S = 0.5  # how long a typical message is visible in an eventful time
 SHORTEST_S, LONGEST_S = 10.0, 60.0  # the limits for the duration of the animation
 MAX_MESSAGES = 3000  # more would slow down the page; the rest is omitted from quiet times
 QUIET_MESSAGES = 1000  # of these are spread over the whole trace
-MAX_STATES = 3000  # likewise, of logs and of commit indexes
+MAX_STATES = 3000  # likewise, of logs, of commit indexes, and of requests and syncs
 
 
 def animation_data(trace: Trace) -> dict[str, Any]:
@@ -36,6 +37,8 @@ def animation_data(trace: Trace) -> dict[str, Any]:
         return round(scale.position(at_s), 9)
 
     flights = _messages_in_flight(trace)
+    local_io = nearest([e for e in trace.events if e.kind in LOCAL_IO], trace.events, MAX_STATES)
+    shown_s = {event.at_s for event in local_io}
     logs = _states(trace, Kind.LOG, scale)
     texts = {text: number for number, text in enumerate(dict.fromkeys(e.text for e in logs))}
     runs = [decode_runs(text) for text in texts]
@@ -64,20 +67,33 @@ def animation_data(trace: Trace) -> dict[str, Any]:
         "runs": runs,
         "colors": {term: LIGHT[number % len(LIGHT)] for number, term in enumerate(terms)},
         "links": [
-            [place(span.begin_s), place(span.end_s), numbers[sender], numbers[receiver]]
+            [place(span.begin_s), place(span.end_s), numbers[a], numbers[b], link_style(fault)]
             for span in link_spans(trace.events, trace.end_s)
-            for sender, receiver in span.faults
+            for (a, b), fault in span.faults.items()
         ],
+        "disks": [
+            [place(one.begin_s), place(one.end_s), numbers[one.member], one.text]
+            for one in disk_spans(trace.events, trace.end_s)
+            if one.text != SYNC or one.begin_s in shown_s
+        ],
+        "io": [[place(event.at_s), describe_event(event)] for event in local_io],
         "messages": [
             [place(e.at_s), place(end_s), numbers[e.actor], numbers[e.peer], e.text, fate]
             for e, end_s, fate in flights
         ],
-        "events": [
-            [place(event.at_s), describe_event(event)]
-            for event in with_fixed_roles(trace.events, trace.roles)
-            if event.kind in DESCRIBED_KINDS or event.kind in (Kind.ROLE, Kind.NOTE, Kind.LINK)
-        ],
+        "events": [[place(at_s), words] for at_s, words in _events(trace)],
     }
+
+
+def _events(trace: Trace) -> Iterator[tuple[float, str]]:
+    """The faults and the changes of role as text, with one line for all links."""
+    for event in with_fixed_roles(trace.events, trace.roles):
+        if event.kind in DESCRIBED_KINDS or event.kind in (Kind.ROLE, Kind.NOTE):
+            yield event.at_s, describe_event(event)
+    links = link_spans(trace.events, trace.end_s)
+    changes = {span.end_s: "healed" for span in links if span.end_s < trace.end_s}
+    changes |= {span.begin_s: describe_faults(span.faults) for span in links}
+    yield from ((at_s, f"links: {words}") for at_s, words in changes.items())
 
 
 def _states(trace: Trace, kind: Kind, scale: TimeScale) -> list[Event]:

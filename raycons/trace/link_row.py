@@ -8,7 +8,7 @@ from itertools import combinations
 from typing import TYPE_CHECKING
 
 from raycons.charts.svg import escape
-from raycons.trace.links import CUT, LinkFaults, describe_faults, link_spans
+from raycons.trace.links import LinkFaults, describe_faults, link_spans, link_style
 from raycons.trace.spans import REMOVED, spans
 from raycons.trace.time_scale import TimeScale, percent
 
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from raycons.trace.trace import Trace
 
 HEAD, SIZE, RADIUS, NODE = 17, 104, 39, 10  # pixels
+NOTES = {"cut-link": "dotted: cut", "lossy-link": "dashed: lossy", "slow-link": "thick: delayed"}
 
 
 def height(trace: Trace) -> int:
@@ -28,8 +29,8 @@ def draw(trace: Trace, scale: TimeScale, top: int, kind: str, width: float) -> I
     found = link_spans(trace.events, trace.end_s)
     if not found:
         return
-    is_lossy = any(fault != CUT for span in found for fault in span.faults.values())
-    note = "solid: working; dotted: cut" + ("; dashed: lossy" if is_lossy else "")
+    styles = {link_style(fault) for span in found for fault in span.faults.values()}
+    note = "; ".join(words for style, words in NOTES.items() if style in styles)
     if kind == "wide" and any((b, a) not in span.faults for span in found for a, b in span.faults):
         note += "; if one-way, at the receiver's end"
     yield (
@@ -78,8 +79,7 @@ def _graph(members: Sequence[str], faults: LinkFaults) -> Iterator[str]:
         middle = (a[0] + b[0]) / 2, (a[1] + b[1]) / 2
         lines = [(a, b, forth)] if forth == back else [(a, middle, back), (middle, b, forth)]
         for (x1, y1), (x2, y2), fault in lines:
-            kind = {"": "link", CUT: "cut-link"}.get(fault, "lossy-link")
-            yield f'<path class="{kind}" d="M{x1:.1f} {y1:.1f}L{x2:.1f} {y2:.1f}"/>'
+            yield f'<path class="{link_style(fault)}" d="M{x1:.1f} {y1:.1f}L{x2:.1f} {y2:.1f}"/>'
     for name, (x, y) in places.items():
         yield (
             f'<g class="node"><circle cx="{x:.1f}" cy="{y:.1f}" r="{NODE}"/>'

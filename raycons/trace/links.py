@@ -40,6 +40,17 @@ def link_spans(events: Iterable[Event], end_s: float) -> list[LinkSpan]:
     return [span for span in found if span.faults]
 
 
+def is_only_slow(fault: str) -> bool:
+    """Whether a faulty link delivers all messages."""
+    return fault.endswith("delay") and "loss" not in fault
+
+
+def link_style(fault: str) -> str:
+    """The class that draws a link with this fault, or with none."""
+    others = "slow-link" if is_only_slow(fault) else "lossy-link"
+    return {"": "link", CUT: "cut-link"}.get(fault, others)
+
+
 def describe_faults(faults: LinkFaults) -> str:
     """The faulty links in words.
 

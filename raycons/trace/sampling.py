@@ -14,6 +14,12 @@ MAX_PER_CAMPAIGN = 100  # its last ones: an isolated member can campaign for a l
 def important_messages(events: Sequence[Event], limit: int) -> set[str]:
     """The messages of all campaigns and, up to `limit`, those nearest to a fault or a new role."""
     kept = _campaign_messages(events)
+    others = [e for e in events if e.kind is Kind.SENT and e.message not in kept]
+    return kept | {event.message for event in nearest(others, events, max(0, limit - len(kept)))}
+
+
+def nearest(candidates: Sequence[Event], events: Sequence[Event], count: int) -> list[Event]:
+    """The candidates nearest to a fault or a new role among the events; without any, the first."""
     moments_s = sorted(e.at_s for e in events if e.kind in EVENTFUL and not e.is_initial)
 
     def distance_s(event: Event) -> float:
@@ -21,8 +27,7 @@ def important_messages(events: Sequence[Event], limit: int) -> set[str]:
         around_s = moments_s[max(0, after - 1) : after + 1]
         return min((abs(at_s - event.at_s) for at_s in around_s), default=math.inf)
 
-    others = [e for e in events if e.kind is Kind.SENT and e.message not in kept]
-    return kept | {e.message for e in sorted(others, key=distance_s)[: max(0, limit - len(kept))]}
+    return sorted(candidates, key=distance_s)[:count]
 
 
 def _campaign_messages(events: Sequence[Event]) -> set[str]:

@@ -8,13 +8,14 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from raycons.charts.events import EARLIER, Event, Kind, describe_term, with_fixed_roles
-from raycons.trace.links import link_spans
+from raycons.trace.links import LinkSpan, is_only_slow, link_spans
 
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace
 
 DOWN, REMOVED = "down", "removed"
 PAUSED = "paused"  # the text of such an outage
+SYNC = Kind.SYNC.value
 RUNNING = "running"  # without a role so far
 
 
@@ -35,7 +36,7 @@ class RoleSpan(NamedTuple):
 
 
 class Outage(NamedTuple):
-    """A time in which a member ran, but was disconnected or paused."""
+    """A time in which a member ran, but was disconnected or paused, or waited for its disk."""
 
     member: str
     begin_s: float
@@ -91,12 +92,34 @@ def outages(events: Sequence[Event], end_s: float) -> list[Outage]:
     return found
 
 
+def disk_spans(events: Sequence[Event], end_s: float) -> list[Outage]:
+    """The times in which a disk was slow, and those of its syncs, which have the text `SYNC`."""
+    found: list[Outage] = []
+    open_: dict[tuple[str, bool], int] = {}
+    for event in events:
+        if event.kind in (Kind.DISK, Kind.SYNC, Kind.SYNCED, Kind.CRASHED):
+            key = event.actor, event.kind is Kind.DISK
+            if (place := open_.pop(key, None)) is not None:
+                found[place] = found[place]._replace(end_s=event.at_s)
+            if event.kind is Kind.SYNC or (event.kind is Kind.DISK and event.text):
+                open_[key] = len(found)
+                found.append(Outage(event.actor, event.at_s, end_s, event.words))
+    return found
+
+
 def fault_periods(trace: Trace) -> dict[str, list[tuple[float, float]]]:
-    """The times of each "outage" of a member or a link, if there are any."""
+    """The times of each "outage" of a member or a link, and of each "slowdown", if any."""
     events, end_s = trace.events, trace.end_s
+    links = link_spans(events, end_s)
     down = [span for span in spans(events, trace.members, end_s) if span.role == DOWN]
-    faults = [*down, *outages(events, end_s), *link_spans(events, end_s)]
-    return {"outage": [(fault.begin_s, fault.end_s) for fault in faults]} if faults else {}
+    broken = [one for one in links if not all(map(is_only_slow, one.faults.values()))]
+    slow = [one for one in links if any(map(is_only_slow, one.faults.values()))]
+    disks = [one for one in disk_spans(events, end_s) if one.text != SYNC]
+    found: dict[str, list[RoleSpan | Outage | LinkSpan]] = {
+        "outage": [*down, *outages(events, end_s), *broken],
+        "slowdown": [*slow, *disks],
+    }
+    return {kind: [(it.begin_s, it.end_s) for it in each] for kind, each in found.items() if each}
 
 
 def state_at(events: Sequence[Event], at_s: float) -> list[Event]:
@@ -113,6 +136,8 @@ def state_at(events: Sequence[Event], at_s: float) -> list[Event]:
             roles.pop(event.actor, None)
         elif event.kind in (Kind.LINK, Kind.DISK, Kind.LOG, Kind.COMMITTED):
             others[event.kind, event.actor, event.peer] = event
+            if event.kind in (Kind.LINK, Kind.DISK) and not event.text:  # it has healed
+                del others[event.kind, event.actor, event.peer]
         if event.kind is Kind.CUT:
             cuts[event.actor] = event
         elif event.kind in (Kind.HEALED, Kind.CRASHED):

@@ -12,7 +12,8 @@ from typing import NamedTuple
 
 from raycons.charts.events import Event, Kind
 
-EVENTFUL = frozenset((Kind.ROLE, Kind.CRASHED, Kind.RESTARTED, Kind.CUT, Kind.HEALED, Kind.CHOSEN))
+FAULTS = (Kind.CRASHED, Kind.RESTARTED, Kind.CUT, Kind.HEALED, Kind.LINK, Kind.DISK)
+EVENTFUL = frozenset((Kind.ROLE, Kind.CHOSEN, *FAULTS))
 EVENTFUL_SHARE = 0.65  # the share of the width for eventful times
 MERGE_GAP_S = 0.04  # events this close to each other, or within a round trip, are combined
 MARGIN_S = 0.002  # before and after an eventful time

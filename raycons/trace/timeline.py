@@ -12,7 +12,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from raycons.charts.events import Kind, describe_term, term_noun
+from raycons.charts.events import LOCAL_IO, Kind, describe_term, term_noun
 from raycons.charts.style import LIGHT
 from raycons.charts.svg import escape
 from raycons.trace import link_row
@@ -21,8 +21,10 @@ from raycons.trace.spans import (
     DOWN,
     PAUSED,
     REMOVED,
+    SYNC,
     Outage,
     RoleSpan,
+    disk_spans,
     displayed_spans,
     outages,
 )
@@ -126,6 +128,8 @@ def member_rows(trace: Trace, scale: TimeScale, top: int, kinds: Collection[str]
         yield _bar(span, styles[span.role], tops[span.member] + 17, scale, kinds)
     for outage in outages(trace.events, trace.end_s):
         yield _outage(outage, tops[outage.member] + 17, scale)
+    for one in disk_spans(trace.events, trace.end_s):
+        yield _disk_bar(one, tops[one.member] + 17 + BAR, scale)
     for kind in kinds:
         yield from link_row.draw(trace, scale, top + ROW * len(tops), kind, WIDTHS[kind])
 
@@ -195,6 +199,19 @@ def _outage(outage: Outage, y: int, scale: TimeScale) -> str:
     )
 
 
+def _disk_bar(span: Outage, y: int, scale: TimeScale) -> str:
+    """A slow disk as a line below a member's bar, or a sync at its edge, if it is wide enough."""
+    begin, end = scale.position(span.begin_s), scale.position(span.end_s)
+    if span.text == SYNC and end - begin < MIN_COMMIT_GAP:
+        return ""
+    style, y, height = ("sync", y - 2, 2) if span.text == SYNC else ("slow-disk", y + 1, 4)
+    hint = f"{span.member}: {span.text}, {span.begin_s:.4f} to {span.end_s:.4f} s"
+    return (
+        f'<rect class="{style}" x="{percent(begin)}" y="{y}" width="{percent(end - begin)}"'
+        f' height="{height}"><title>{escape(hint)}</title></rect>'
+    )
+
+
 def _commits(trace: Trace, scale: TimeScale, y: int) -> Iterator[str]:
     """A line for each advance of the commit index."""
     if any(event.kind is Kind.COMMITTED for event in trace.events):
@@ -212,7 +229,7 @@ def _commits(trace: Trace, scale: TimeScale, y: int) -> Iterator[str]:
 
 def _message_lines(trace: Trace, scale: TimeScale, tops: dict[str, int]) -> Iterator[str]:
     """A line for each sent or received message, for traces without roles."""
-    for event in trace.events:
+    for event in (each for each in trace.events if each.kind not in LOCAL_IO):
         x, y = percent(scale.position(event.at_s)), tops[event.actor] + 17
         yield (
             f'<line class="letter" x1="{x}" x2="{x}" y1="{y}" y2="{y + BAR}">'
@@ -279,6 +296,11 @@ def _legend_entries(
     }
     if reasons:
         styles[", or ".join(sorted(reasons))] = 'class="cut"'
+    kinds = {event.kind for event in trace.events}
+    disks = {Kind.DISK: "slow disk", Kind.SYNC: "sync"}
+    more = {name: name.replace(" ", "-") for each, name in disks.items() if each in kinds} | {
+        **more
+    }
     styles |= {name: f'class="{style}"' for name, style in more.items()}
     x, line = 1.0, 0
     for name, style in styles.items():

@@ -59,9 +59,9 @@ class TracePlayer extends Player {
     return Object.assign(document.createElement("button"), { textContent, title, ariaLabel: title, onclick });
   }
 
-  // The events, and each message but heartbeats when it leaves and when it arrives.
+  // The events, requests and syncs, and each message but heartbeats when it leaves and when it arrives.
   logLines() {
-    const { members, messages, events } = this.scene;
+    const { members, messages, events, io } = this.scene;
     const spoken = messages.filter(([, , , , words]) => !words.startsWith("heartbeat"));
     const ends = spoken.map(([, at, from, to, words, fate]) =>
       fate === "lost"
@@ -73,7 +73,7 @@ class TracePlayer extends Player {
       const [[at, , from, , words]] = copies;
       return [at, `${members[from]} sends to ${copies.map(([, , , to]) => members[to]).join(", ")}: ${words}`];
     });
-    return [...ends, ...events, ...starts].sort(([a], [b]) => a - b); // at one time, causes come first
+    return [...ends, ...events, ...io, ...starts].sort(([a], [b]) => a - b); // at one time, causes come first
   }
 
   stops(isLarge) {
@@ -155,6 +155,9 @@ class TracePlayer extends Player {
     for (const [begin, end, member, why] of this.scene.outages) {
       if (this.lasts(begin, end)) states[member].outage = why || "cut off";
     }
+    for (const [begin, end, member, text] of this.scene.disks) {
+      if (this.lasts(begin, end)) states[member][text === "sync" ? "isSyncing" : "disk"] = text;
+    }
     return states;
   }
 
@@ -186,10 +189,10 @@ class TracePlayer extends Player {
 
   // Each direction of a faulty link is the half at its receiver.
   links() {
-    const lines = this.scene.links.map(([begin, end, from, to]) => {
+    const lines = this.scene.links.map(([begin, end, from, to, style]) => {
       const [[x1, y1], [x2, y2]] = [this.at(from), this.at(to)];
       const path = `M${(x1 + x2) / 2} ${(y1 + y2) / 2}L${x2} ${y2}`;
-      return this.lasts(begin, end) ? `<path class="broken" d="${path}"/>` : "";
+      return this.lasts(begin, end) ? `<path class="${style}" d="${path}"/>` : "";
     });
     return lines.join("");
   }
@@ -198,12 +201,12 @@ class TracePlayer extends Player {
     this.told = states
       .map(({ name, role, term, outage }) => `${name}: ${role} ${term}${outage ? `, ${outage}` : ""}`)
       .join("; ");
-    const drawn = states.map(({ name, role, term, commit, outage }, member) => {
+    const drawn = states.map(({ name, role, term, commit, outage, disk, isSyncing }, member) => {
       const { labels, duties, noun } = this.scene;
       const [x, y] = this.at(member);
       const caption = [
         ["caption", [...new Set([duties[member], role])].filter(Boolean).join(": ")],
-        ["caption bad", outage?.replace(/ from .*/, "")],
+        ["caption bad", outage?.replace(/ from .*/, "") ?? disk],
         ["caption", labels[member]],
         ["index", commit ? `${commit} committed` : ""],
       ].filter(([, text]) => text);
@@ -211,6 +214,7 @@ class TracePlayer extends Player {
       return `<g class="${escape(role)}${outage ? " cut" : ""}">
         <circle class="halo" cx="${x}" cy="${y}" r="${DISC + 5}"/>
         <circle class="disc" cx="${x}" cy="${y}" r="${DISC}"/>
+        <text class="in sync" x="${x}" y="${y - 17}">${isSyncing ? "sync" : ""}</text>
         <text class="name in" x="${x}" y="${y - (term ? 2 : -4)}">${escape(name)}</text>
         <text class="in ${noun}" x="${x}" y="${y + 14}">${term ? `${noun} ${escape(term)}` : ""}</text>
         ${caption.length ? this.label(caption, [x, y], DISC + 6, outward) : ""}

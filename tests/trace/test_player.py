@@ -4,8 +4,10 @@ import json
 import time
 from pathlib import Path
 
+import numpy as np
 import pytest
 
+from raycons.lab import Experiment
 from raycons.trace import Event, Kind, Trace, simulate
 from tests.browser import Browser, needs_browser
 
@@ -82,3 +84,51 @@ def test_play_pause_and_scrub(tmp_path: Path) -> None:
         # Without a network, the start page of the browser itself logs a notice.
         assert [line for line in browser.console() if not line.startswith("chrome://")] == []
         assert browser.close() == []
+
+
+PRESS = """const key = (key, shiftKey = false) => document.activeElement.dispatchEvent(
+  new KeyboardEvent("keydown", { key, shiftKey, bubbles: true }));
+const { player } = document.querySelector(".raycons-trace");"""
+# Steps from the first fault to the end. At each step: the new lines, and the labels that overlap.
+WALK = """key("ArrowRight", true);
+const [told, clashes] = [[], []];
+while (player.place < 1) {
+  told.push(...[...document.querySelectorAll(".log .current span")].map((it) => it.textContent));
+  const texts = [...document.querySelectorAll(".ring text:not(.in)")];
+  const boxes = texts.map((text) => text.getBBox());
+  boxes.forEach((a, n) => boxes.slice(0, n).forEach((b, m) => {
+    const apart = a.x >= b.x + b.width || b.x >= a.x + a.width || Math.abs(a.y - b.y) > 12;
+    if (!apart) clashes.push([texts[n].textContent, texts[m].textContent]);
+  }));
+  told.push(...texts.map((text) => `ring: ${text.textContent}`));
+  key("ArrowRight");
+}
+return [told, clashes, player.clock.textContent]"""
+
+
+@pytest.mark.usefixtures("processes")
+def test_the_pages_of_an_experiment_and_of_its_trace(tmp_path: Path) -> None:
+    x = Experiment(rtt_ms=20, replicas=5, seed=6)
+    x.run(0.1)
+    x.kill(x.leader)
+    x.run(0.15)
+    trace, page = x.trace()[np.float64(0.05) :], tmp_path / "page.html"
+    trace.save(page)
+    with Browser(tmp_path) as browser:
+        browser.show_as(375, "dark")
+        browser.open(page)
+        told, clashes, clock = browser.run(PRESS + WALK)
+        assert (clashes, clock) == ([], "0.2500 s")
+        for event in trace[0.101:0.249].events:
+            if event.kind is Kind.RECEIVED and "vote" in event.text:
+                assert f"{event.actor} receives from {event.peer}: {event.text}" in told
+                assert f"ring: {event.text}" in told
+        assert browser.run("return document.documentElement.scrollWidth") <= 375
+
+        x.save(page)
+        browser.open(page)
+        image = "const it = document.querySelector('img');"
+        assert browser.run(f"{image} return it.width / it.naturalWidth") > 0.85
+        dark = browser.screenshot("img")
+        browser.show_as(375, "light")
+        assert browser.screenshot("img") != dark

@@ -13,6 +13,10 @@ from raycons.consensus.raft import messages as raft
 from raycons.runtime.member import protocol
 
 HEARTBEAT = "heartbeat"  # the first word for the most frequent messages
+ELECTION_MESSAGES = frozenset(
+    (raft.PreVote, raft.PreVoteReply, raft.RequestVote, raft.VoteReply, shared.TimeoutNow,
+     multipaxos.Ask, multipaxos.AskReply, multipaxos.Prepare, multipaxos.Promise)
+)  # fmt: skip
 
 
 def describe_message(message: Any) -> str:

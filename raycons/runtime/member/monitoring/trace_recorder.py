@@ -6,7 +6,11 @@ from typing import Any
 from raycons.charts.events import Event, Kind
 from raycons.consensus.configuration import Duty
 from raycons.consensus.quorum import ReplicaId
-from raycons.runtime.member.monitoring.message_text import describe_message, format_term
+from raycons.runtime.member.monitoring.message_text import (
+    ELECTION_MESSAGES,
+    describe_message,
+    format_term,
+)
 
 MAX_MESSAGES_PER_POLL = 200  # the most messages in one answer; a busy member has thousands
 _OF_A_TURN = (Kind.SENT, Kind.REPLY, Kind.SYNC)
@@ -73,7 +77,9 @@ class TraceRecorder:
 
     def _message(self, kind: Kind, peer: ReplicaId, message: Any) -> None:
         self._messages += 1
-        if self._messages <= self._most_messages:
+        most = self._most_messages
+        # A sample must not miss the few messages that decide an election.
+        if self._messages <= most or (most and type(message) in ELECTION_MESSAGES):
             words = self._describe(message)
             self._events.append(
                 Event(self._clock(), self._name, kind, words, "", member_label(peer))
