@@ -15,8 +15,8 @@ from raycons.charts.events import Event, Kind
 FAULTS = (Kind.CRASHED, Kind.RESTARTED, Kind.CUT, Kind.HEALED, Kind.LINK, Kind.DISK)
 EVENTFUL = frozenset((Kind.ROLE, Kind.CHOSEN, *FAULTS))
 EVENTFUL_SHARE = 0.65  # the share of the width for eventful times
-MERGE_GAP_S = 0.04  # events this close to each other, or within a round trip, are combined
-MARGIN_S = 0.002  # before and after an eventful time
+MERGE_GAP_S = 0.04  # events this close to each other are combined
+MARGIN_S = 0.002  # before and after an eventful time, or else half a round trip
 
 
 class ScaleSegment(NamedTuple):
@@ -67,7 +67,7 @@ def make_time_scale(events: Sequence[Event], begin_s: float, end_s: float) -> Ti
         for event in events
         if not has_roles or (event.kind in EVENTFUL and event.at_s > begin_s)
     ]
-    moments = _eventful_intervals(times_s, begin_s, end_s, max(MERGE_GAP_S, _round_trip_s(events)))
+    moments = _eventful_intervals(times_s, begin_s, end_s, _round_trip_s(events))
     slow_s = sum(end - begin for begin, end in moments)
     calm_s = end_s - begin_s - slow_s
     if not moments or slow_s > calm_s:
@@ -94,12 +94,13 @@ def _round_trip_s(events: Sequence[Event]) -> float:
 
 
 def _eventful_intervals(
-    times_s: Sequence[float], begin_s: float, end_s: float, gap_s: float
+    times_s: Sequence[float], begin_s: float, end_s: float, round_trip_s: float
 ) -> list[tuple[float, float]]:
     moments: list[tuple[float, float]] = []
+    margin_s = max(MARGIN_S, round_trip_s / 2)
     for at_s in sorted(times_s):
-        begin, end = max(begin_s, at_s - MARGIN_S), min(end_s, at_s + MARGIN_S)
-        if moments and begin - moments[-1][1] < gap_s:
+        begin, end = max(begin_s, at_s - margin_s), min(end_s, at_s + margin_s)
+        if moments and begin - moments[-1][1] < MERGE_GAP_S:
             moments[-1] = moments[-1][0], end
         else:
             moments.append((begin, end))
