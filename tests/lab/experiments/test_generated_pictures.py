@@ -81,20 +81,23 @@ def test_a_slice_has_the_elections_that_begin_in_it(generated: tuple[Experiment,
 def test_each_operation_is_a_point(generated: tuple[Experiment, States]) -> None:
     x, _ = generated
     svg, table = x._picture().svg, x.operations()
-    done = table[table.ok]
+    done = table[table.ok & (table.kind == "write")]
     xs, ys = zip(*points(svg, "write"), strict=True)
     assert xs == pytest.approx((800 * done.start_s / x.now).tolist(), abs=0.06)
     assert [y for _, y in sorted(zip(done.latency_ms, ys, strict=True))] == sorted(ys)[::-1]
-    assert len(points(svg, "failed") + points(svg, "waiting")) == len(table) - len(done)
+    assert len(points(svg, "failed") + points(svg, "waiting")) == sum(~table.ok)
+    assert len(points(svg, "read")) == table.ok.sum() - len(done)
 
 
 def test_throughput_stops_in_outages_and_adds_up(generated: tuple[Experiment, States]) -> None:
     x, _ = generated
     picture, bin_s, table = x._picture(), x.now / MAX_BINS, x.operations()
     values = rates(picture.operations, x.now, picture.outages)
-    stops = x.outages()
+    stops, ends_s = x.outages(), (table.start_s + table.latency_ms / 1e3)[table.ok]
     for start_s, ms in zip(stops.start_s, stops.duration_ms, strict=True):
-        assert not any(values[math.ceil(start_s / bin_s) : int((start_s + ms / 1e3) / bin_s)])
+        end_s = start_s + ms / 1e3
+        if not ends_s.between(start_s + 1e-6, end_s - 1e-6).any():  # reads can succeed
+            assert not any(values[math.ceil(start_s / bin_s) : int(end_s / bin_s)])
     cut_short = 4 * (len(stops) + 1)  # the last operations before an outage, or the end
     assert table.ok.sum() - cut_short <= sum(values) * bin_s <= table.ok.sum() + 0.01
 

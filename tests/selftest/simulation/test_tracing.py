@@ -49,5 +49,5 @@ def test_a_message_that_is_held_back_is_not_called_lost() -> None:
 def test_the_outage_of_a_paused_member_outlasts_its_partition() -> None:
     script = [(0.6, "partition", 1), (0.7, "pause", 1), (0.8, "heal"), (0.9, "resume")]
     trace = simulate(script)
-    [silent] = outages(trace.events, trace.end_s)
-    assert (silent.member, silent.begin_s, silent.end_s) == ("m1", 0.6, 0.9)
+    cut, paused = outages(trace.events, trace.end_s)
+    assert (cut[:3], paused) == (("m1", 0.6, 0.7), ("m1", 0.7, 0.9, "paused"))
