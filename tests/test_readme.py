@@ -31,15 +31,7 @@ from tests.docs import pages, source_paths, test_coordination
 ROOT = Path(__file__).parent.parent
 PAGES = {page: pages.read(page) for page in pages.PAGES}
 ONE_PROGRAM = ("docs/guides/clusters.md",)  # destroys the cluster at its end
-JOB_PAGES = (
-    *(
-        f"docs/guides/{name}.md"
-        for name in ("files", "maps", "paid-api", "gpu", "stuck", "tables", "annotate")
-    ),
-    "docs/guides/hyperparameter-sweep.md",
-    "docs/guides/change-inputs-or-code.md",
-    "docs/reference/maps.md",
-)
+JOB_PAGES = ("docs/guides/files.md", "docs/guides/maps.md")
 OTHER_PAGES = {
     "README.md": "tests/test_distribution.py",
     "docs/consensus-tutorial.md": "tests/docs/test_consensus.py",

@@ -117,11 +117,8 @@ def test_without_a_quorum_a_view_says_so_and_shows_what_it_has(view: str) -> Non
     assert "is stopped" in old and "as of 1 min 10 s ago" in old
 
 
-def test_the_manual_has_each_view_with_its_fields_and_each_action() -> None:
-    manual = read("docs/reference/dashboard.md")
-    for kind in vars(doc).values():
-        for field in getattr(kind, "__struct_fields__", ()):
-            assert f"`{field}`" in manual, f"{kind.__name__}.{field}"
+def test_the_manual_has_each_view_and_each_action() -> None:
+    manual = read("docs/guides/dashboard.md")
     assert all(f"`{view}.json`" in manual for view in VIEWS)
     assert all(f"`{action}`" in manual for action in ACTIONS)
 

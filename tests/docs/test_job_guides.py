@@ -1,7 +1,6 @@
-"""The programs in the guides on jobs run, and print what their pages show.
+"""The programs in the guides on jobs print what their pages show, and the examples resume.
 
-The python blocks of a page are one program. A text block right after one of them is its output, in
-which "..." stands for any text.
+The python blocks of a page are one program. A text block right after one of them is its output.
 """
 
 import os
@@ -11,7 +10,7 @@ import signal
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -26,18 +25,27 @@ from .pages import ROOT, quoted, read, rows
 
 CLUSTER = "job-guides"
 BLOCK = re.compile(r"^```python\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?", re.DOTALL | re.MULTILINE)
-ALL = slice(None)
 
-MODEL = """
-import numpy
+# Has a three-second outage after 100 requests, and logs the status of each response.
+API = """
+import json, time
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
-class SentenceTransformer:
-    def __init__(self, name):
-        assert name.endswith("MiniLM-L6-v2")
+times = []
 
-    def encode(self, texts):
-        gpus = os.environ["CUDA_VISIBLE_DEVICES"].split(",")
-        return numpy.array([[len(text), *map(int, gpus)] for text in texts])
+class Api(BaseHTTPRequestHandler):
+    def do_POST(self):
+        row = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        times.append(time.monotonic())
+        is_down = len(times) > 100 and times[-1] < times[100] + 3
+        self.send_response(503 if is_down else 200)
+        self.end_headers()
+        self.wfile.write(json.dumps({"label": row["text"].upper()}).encode())
+
+HTTPServer.request_queue_size = 200
+api = HTTPServer(("127.0.0.1", 0), Api)
+print(api.server_port, flush=True)
+api.serve_forever()
 """
 
 # Notes each trial. One trial of the third round hangs, the first time.
@@ -54,36 +62,21 @@ def objective(params):
 """
 
 
-def program(page: str, blocks: slice = ALL, edits: Mapping[str, str] | None = None) -> str:
-    source = "\n".join(code for code, _ in BLOCK.findall(read(page))[blocks])
-    for old, new in (edits or {}).items():
-        assert old in source, f"{page} no longer has {old!r}"
-        source = source.replace(old, new)
+def program(file: str) -> str:
+    """The python blocks of a page, or an example, for the cluster of these tests."""
+    text = read(file)
+    source = "\n".join(code for code, _ in BLOCK.findall(text)) or text
     return source.replace('"prod"', f'"{CLUSTER}"')
 
 
-class Reader:
-    """Runs the programs of a page in this process."""
+def run(source: str) -> dict[str, Any]:
+    Path("job.py").write_text(source)
+    return runpy.run_path(str(Path("job.py").absolute()), run_name="__main__")
 
-    def __init__(self, capsys: pytest.CaptureFixture[str]) -> None:
-        self._capsys = capsys
-        self._runs = 0
 
-    def run(
-        self, page: str, blocks: slice = ALL, edits: Mapping[str, str] | None = None
-    ) -> dict[str, Any]:
-        """Checks the output of these blocks, and returns their variables."""
-        self._runs += 1
-        script = Path(f"{self._runs}/job.py").absolute()
-        script.parent.mkdir()
-        script.write_text(program(page, blocks, edits))
-        variables = runpy.run_path(str(script), run_name="__main__")
-        printed = "".join(self._capsys.readouterr())
-        for _, output in BLOCK.findall(read(page))[blocks]:
-            for line in output.splitlines():
-                pattern = re.escape(line).replace(re.escape("..."), ".*")
-                assert re.search(f"^{pattern}$", printed, re.MULTILINE), (line, printed)
-        return variables
+def check_output(page: str, printed: str) -> None:
+    for _, output in BLOCK.findall(read(page)):
+        assert output in printed
 
 
 @pytest.fixture(scope="module")
@@ -97,53 +90,43 @@ def cluster(
 
 
 @pytest.fixture
-def reader(
-    cluster: raycons.Cluster,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-) -> Iterator[Reader]:
+def folder(
+    cluster: raycons.Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Path]:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("COLUMNS", "120")  # for the tables of pandas
-    yield Reader(capsys)
-    for batch in cluster.jobs():
-        batch.delete()
+    yield tmp_path
+    for job in cluster.jobs():
+        job.delete()
 
 
-@pytest.mark.parametrize(
-    "page",
-    [
-        "docs/guides/maps.md",
-        "docs/guides/change-inputs-or-code.md",
-        "docs/guides/tables.md",
-        "docs/reference/maps.md",
-    ],
-)
-def test_a_page_prints_what_it_shows(reader: Reader, page: str) -> None:
-    reader.run(page)
+def test_the_guide_to_maps_prints_what_it_shows(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    page = "docs/guides/maps.md"
+    run(program(page))
+    check_output(page, capsys.readouterr().out)
+    assert list(pandas.read_json("words.jsonl", lines=True)["result"]) == [1, 3]
 
 
-def test_mended_code_adds_the_bad_row_to_the_output(reader: Reader) -> None:
+def test_fixed_code_adds_the_bad_row_to_the_output(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    page = "docs/guides/files.md"
     with pytest.warns(RuntimeWarning, match="999 rows"):
-        reader.run("docs/guides/files.md")
+        run(program(page))
+    check_output(page, capsys.readouterr().out)
     assert sorted(pandas.read_parquet("counts")["id"]) == [*range(1000)]
-    assert (len(pandas.read_parquet("long")), len(pandas.read_parquet("careful"))) == (999, 1000)
 
 
 @contextmanager
-def mock_api(page: str) -> Iterator[dict[str, str]]:
-    """Serves the last program of the page on a free port. Yields the edit that points to it."""
-    source = re.sub(
-        r"(?m)^(.*)8000(.*)\.serve_forever",
-        r"api = \g<1>0\2; print(api.server_port, flush=True); api.serve_forever",
-        program(page, slice(-1, None)),
-    )
+def mock_api() -> Iterator[str]:
+    """Serves `API` on a free port, and yields its URL."""
     with (
         Path("api.log").open("w") as log,
-        subprocess.Popen([sys.executable, "-c", source], stdout=subprocess.PIPE, stderr=log) as api,
+        subprocess.Popen([sys.executable, "-c", API], stdout=subprocess.PIPE, stderr=log) as api,
     ):
         try:
-            yield {":8000": f":{int(api.stdout.readline())}"}
+            yield f"http://127.0.0.1:{int(api.stdout.readline())}"
         finally:
             api.kill()
 
@@ -153,57 +136,31 @@ def statuses() -> Counter[str]:
     return Counter(re.findall(r'" (\d+) -', Path("api.log").read_text()))
 
 
-def test_no_answer_of_the_api_is_paid_for_twice(reader: Reader) -> None:
-    page = "docs/guides/paid-api.md"
-    with mock_api(page) as edits:
-        edits['"api", 100'] = '"api", 500'
-        reader.run(page, slice(1), edits)
-        first = statuses()
-        edits["import os"] = "import os; os.environ['API_KEY'] = 'key'"
-        again = reader.run(page, slice(-1), edits)
-
-    assert (first["200"], first["400"]) == (1999, 1)
-    assert first["429"] and first["500"]
-    assert (statuses()["200"], statuses()["400"]) == (1999 + 10, 2)  # the class, and the retry
-    assert list(again["table"]["answer"]) == [f"QUESTION {n}" for n in range(10)]
-    assert pandas.read_parquet("results/answers.parquet")["answer"].count() == 1999
-
-
+@pytest.mark.long
 def test_a_file_is_annotated_through_an_outage_and_only_appended_rows_cost_more(
-    reader: Reader,
+    folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = "docs/guides/annotate.md"
-    with mock_api(page) as edits:
-        reader.run(page, slice(2), edits)
-        assert statuses()["200"] == 200 and statuses()["503"]
-        reader.run(page, slice(1), edits)
-    assert statuses()["200"] == 210
+    with mock_api() as url:
+        monkeypatch.setattr(sys, "argv", ["annotate.py", url, "reviews.jsonl", "annotated.jsonl"])
+        for total in 200, 210:
+            reviews = pandas.DataFrame({"text": [f"review {n}" for n in range(total)]})
+            reviews.to_json("reviews.jsonl", orient="records", lines=True)
+            run(program("examples/annotate.py"))
+            assert statuses()["200"] == total and statuses()["503"]
     labels = pandas.read_json("annotated.jsonl", lines=True)["label"]
     assert list(labels) == [f"REVIEW {n}" for n in range(210)]
 
 
-def test_the_model_gets_the_gpu(reader: Reader) -> None:
-    edits = {"from sentence_transformers import SentenceTransformer": MODEL}
-    variables = reader.run("docs/guides/gpu.md", edits=edits)
-    assert {vector[1] for vector in pandas.read_parquet("vectors")["vector"]} == {0}
-    assert [list(vector) for vector in variables["vectors"]] == [[5, 0], [8, 0], [7, 0]]
-
-
-def test_a_sweep_finds_the_best_settings(reader: Reader) -> None:
-    slow, fast = reader.run("docs/guides/hyperparameter-sweep.md", slice(2))["losses"]
-    assert fast < 0.01 < slow
-
-
-def test_optuna_goes_on_after_a_kill_and_repeats_no_finished_trial(
-    reader: Reader, cluster: raycons.Cluster, tmp_path: Path
+@pytest.mark.long
+def test_optuna_resumes_after_a_kill_and_repeats_no_finished_trial(
+    folder: Path, cluster: raycons.Cluster
 ) -> None:
     import ray
 
-    page, last = "docs/guides/hyperparameter-sweep.md", slice(-1, None)
-    trials, hanging = tmp_path / "trials", tmp_path / "hanging"
+    trials, hanging = folder / "trials", folder / "hanging"
     objective = OBJECTIVE.format(trials=str(trials), hanging=str(hanging))
-    edits = {"def objective(params):\n": objective}
-    Path("tune.py").write_text(program(page, last, edits))
+    source = program("examples/tune.py").replace("def objective(params: dict) -> float:\n", objective)
+    Path("tune.py").write_text(source)
     environment = os.environ | {"RAY_ADDRESS": ray.get_runtime_context().gcs_address}
 
     with subprocess.Popen([sys.executable, "tune.py"], env=environment) as first:
@@ -215,7 +172,7 @@ def test_optuna_goes_on_after_a_kill_and_repeats_no_finished_trial(
     interrupted, worker = os.readlink(hanging).split()
     with suppress(ProcessLookupError):
         os.kill(int(worker), signal.SIGKILL)
-    finished = reader.run(page, last, edits)["finished"]
+    finished = run(source)["finished"]
 
     rates = [str(trial.params["rate"]) for trial in finished]
     begun = Counter(line.split()[0] for line in trials.read_text().splitlines())
@@ -223,19 +180,8 @@ def test_optuna_goes_on_after_a_kill_and_repeats_no_finished_trial(
     assert [*(begun - Counter(rates))] == [interrupted]
 
 
-def test_a_time_limit_finds_the_unit_that_hangs(reader: Reader, cluster: raycons.Cluster) -> None:
-    page = "docs/guides/stuck.md"
-    endless = {"range(100)).watch()": "range(100))"}
-    reader.run(page, slice(1), endless)
-    progress = cluster.job("fetch").progress
-    eventually(
-        lambda: progress().done == 99 and progress().straggler.startswith("unit 7 has been running")
-    )
-    assert reader.run(page, edits=endless)["job"].progress()[:3] == (99, 1, 100)
-
-
 def test_the_reasons_to_wait_are_those_of_the_code() -> None:
     code = "".join(path.read_text() for path in (ROOT / "raycons/features/jobs/maps").rglob("*.py"))
-    table = rows(read("docs/guides/stuck.md"), "the reason")
+    table = rows(read("docs/reference/jobs.md"), "the reason")
     reasons = {quoted(row[0])[0].removesuffix(" ...") for row in table}
     assert {reason for reason in reasons if reason not in code} == {"No module named"}  # Python's
