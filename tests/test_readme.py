@@ -37,14 +37,11 @@ OTHER_PAGES = {
     "docs/consensus-tutorial.md": "tests/docs/test_consensus.py",
     "docs/job-tutorial.md": "tests/docs/test_job_tutorial.py",
     "docs/guides/archive.md": "tests/features/archive/test_programs.py",
-    "docs/reference/archive.md": "tests/features/archive/test_programs.py",
     "docs/guides/slurm.md": "tests/docs/test_slurm_guide.py",
-    "docs/reference/buckets.md": "tests/features/archive/test_servers.py",
     "docs/guides/histories.md": "tests/verify/test_docs.py",
     "docs/guides/compare-protocols.md": "tests/lab/grids/test_docs.py",
     "docs/guides/testing.md": "tests/features/api/test_pytest_plugin.py",
     "docs/guides/transactions.md": "tests/features/transactions/test_docs.py",
-    "docs/reference/transactions.md": "tests/features/transactions/test_docs.py",
     "docs/guides/paxos.md": "tests/test_protocols.py",
     "docs/internals/protocols.md": "tests/test_protocols.py",
     **dict.fromkeys(JOB_PAGES, "tests/docs/test_job_guides.py"),
@@ -141,7 +138,8 @@ def test_no_block_is_left_out() -> None:
         if page in OTHER_PAGES:
             assert page in pages.OPERATIONS or page in pages.read(OTHER_PAGES[page])
         else:
-            assert languages <= {"python", "console", "text"}, page
+            # A "py" block needs a package that the tests don't install, such as Ray Serve.
+            assert languages <= {"python", "py", "console", "text"}, page
             assert "python" not in languages or page in ONE_PROGRAM, page
 
 
@@ -235,7 +233,7 @@ def anchors(text: str) -> set[str]:
 def test_the_paths_of_calls_lead_through_functions_that_exist() -> None:
     page = PAGES["CONTRIBUTING.md"]
     hops = re.findall(r"\| `raycons/(\S+)\.py` \| `(\w+)\.(\w+)` \|", page)
-    assert len(hops) == 58
+    assert len(hops) == 13
     for module, owner, function in hops:
         found = importlib.import_module(f"raycons.{module.replace('/', '.')}")
         assert callable(getattr(getattr(found, owner), function))

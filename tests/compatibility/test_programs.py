@@ -117,6 +117,6 @@ def test_the_examples_keep_their_results(release: Release) -> None:
 
 
 def test_the_manual_lists_each_conflict() -> None:
-    listed = section("docs/reference/upgrades.md", "Conflicts between versions")
+    listed = section("docs/guides/upgrading.md", "Conflicts between versions")
     for before, after in CONFLICTS.values():
         assert before in listed and after in listed

@@ -19,10 +19,10 @@ from raycons.runtime.member.spec import MemberState
 from raycons.runtime.transport.counters import NAMES
 from tests.cli.sandbox import Sandbox
 from tests.deploy.commands import check
-from tests.docs.pages import OPERATIONS, read, section
+from tests.docs.pages import OPERATIONS, read
 
 ROOT = Path(__file__).parents[2]
-PAGE = "\n".join([*map(read, OPERATIONS), section("docs/guides/clusters.md", "Stopped clusters")])
+PAGE = "\n".join(map(read, (*OPERATIONS, "docs/guides/upgrading.md")))
 SOURCES = "\n".join(path.read_text() for path in (ROOT / "raycons").rglob("*.py"))
 
 

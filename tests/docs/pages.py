@@ -8,12 +8,8 @@ ROOT = Path(__file__).parents[2]
 AT_THE_TOP = ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
 PAGES = (*AT_THE_TOP, *sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/**/*.md")))
 # The pages whose commands need several hosts, or a cluster that runs.
-OPERATIONS = (
-    *(f"docs/reference/{name}.md" for name in ("hosts-disks-ports", "status-metrics-logs")),
-    *(
-        f"docs/guides/{name}.md"
-        for name in ("deployment", "monitoring", "failures", "upgrading", "backup")
-    ),
+OPERATIONS = tuple(
+    f"docs/guides/{name}.md" for name in ("deployment", "monitoring", "failures", "backup")
 )
 
 Row = list[str]

@@ -18,26 +18,17 @@ from .pages import ROOT
 PAGES = (
     "docs/guides/durable-actors.md",
     "docs/guides/assumptions.md",
-    "docs/guides/asyncio.md",
     "docs/guides/consistency.md",
     "docs/guides/experiments.md",
     "docs/guides/keys.md",
     "docs/guides/locks.md",
     "docs/guides/own-protocol.md",
     "docs/guides/node-state.md",
-    "docs/guides/processes.md",
     "docs/guides/queues.md",
     "docs/guides/rate-limits.md",
-    "docs/guides/schedules.md",
     "docs/guides/state-machines.md",
-    "docs/guides/steps.md",
     "docs/guides/traces.md",
     "docs/guides/variants.md",
-    "docs/guides/watches.md",
-    "docs/reference/data-model.md",
-    "docs/reference/errors.md",
-    "docs/reference/locks.md",
-    "docs/reference/queues.md",
 )
 NAME = "coordination-guides"
 

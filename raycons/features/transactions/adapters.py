@@ -77,8 +77,8 @@ class SqlAlchemyAdapter(ConnectionAdapter):
     """A session of SQLAlchemy.
 
     Its `commit()` has to wait for the decision, but its `before_commit` listeners must run earlier,
-    and only once. SQLAlchemy has no public API for that, so this class uses `Session.dispatch`. Nor
-    has it one that lists a session's open connections, which that `commit()` would all commit.
+    and only once. SQLAlchemy has no public API for that, so this class uses `Session.dispatch`. It
+    also lists the connections that `commit()` would commit, which is public only from 2.1.7 on.
     """
 
     def __init__(self, shown: Any) -> None:

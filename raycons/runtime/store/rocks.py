@@ -214,7 +214,7 @@ class RocksStore:
             raise self._fail(error) from error
 
     def flush(self) -> None:
-        """Block, with Python's global lock, until the tables on disk hold all batches."""
+        """Block until the tables on disk hold all batches."""
         if self._failure is not None:
             raise self._repeat_error()
         try:

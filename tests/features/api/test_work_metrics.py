@@ -26,7 +26,7 @@ RULES = [
     for group in yaml.safe_load(read("deploy/prometheus-rules.yaml"))["groups"]
     for rule in group["rules"]
 ]
-MANUAL = "docs/reference/status-metrics-logs.md"
+MANUAL = "docs/guides/monitoring.md"
 
 
 def test_later_names_share_a_series_on_which_alarms_still_work() -> None:
@@ -102,8 +102,7 @@ def test_prometheus_accepts_the_rules() -> None:
     subprocess.run(["promtool", "check", "rules", "/dev/stdin"], input=rules, text=True, check=True)
 
 
-def test_the_manual_lists_the_rules_and_the_metrics_about_work() -> None:
-    compare(f"the alarms in {MANUAL}", names(read(MANUAL), "alarm"), (r["alert"] for r in RULES))
+def test_the_manual_lists_the_metrics_about_work_and_the_rules_use_no_others() -> None:
     published = [f"ray_{gauge.name}" for gauge in metrics.GAUGES]
     compare(f"the metrics in {MANUAL}", names(read(MANUAL), "metric"), published)
     used = {

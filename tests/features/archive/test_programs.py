@@ -16,9 +16,9 @@ from tests.cli.sandbox import Sandbox
 from tests.docs.pages import read
 from tests.features.archive.minio import MinIO
 
-GUIDE, REFERENCE = read("docs/guides/archive.md"), read("docs/reference/archive.md")
+GUIDE = read("docs/guides/archive.md")
 PYTHON = re.compile(r"^```python\n(.*?)^```", re.DOTALL | re.MULTILINE)
-COMMAND = re.compile(r"^raycons (.*)$", re.MULTILINE)
+COMMAND = re.compile(r"^raycons (.*?)(?: {3,}.*)?$", re.MULTILINE)
 WRITE_AND_WAIT = """
 import time, raycons
 kv = raycons.start("ml", replicas=1).kv()
@@ -95,11 +95,8 @@ def test_the_programs_and_commands_of_the_guide(
 ) -> None:
     sandbox.environment |= minio.environment
     url = minio.use(monkeypatch)
-    guide, reference = (
-        re.sub(r"s3://bucket/ml|ml\.archive", url, page).replace("s3://other/ml", f"{url}-moved")
-        for page in (GUIDE, REFERENCE)
-    )
-    program = "\n".join(PYTHON.findall(guide + reference)).replace("time.sleep(1)", "pass")
+    guide = re.sub(r"s3://bucket/ml|ml\.archive", url, GUIDE).replace("s3://other/ml", f"{url}-moved")
+    program = "\n".join(PYTHON.findall(guide)).replace("time.sleep(1)", "pass")
     first = run(sandbox, program)
     lose_disks(sandbox)
     again = run(sandbox, program.replace("n * n", "1 / 0"))  # no unit runs again
@@ -108,8 +105,7 @@ def test_the_programs_and_commands_of_the_guide(
         first.stdout.split()[:100] == again.stdout.split()[:100] == [str(n * n) for n in range(100)]
     )
     lose_disks(sandbox)
-    look, destroy = COMMAND.findall(guide)
-    for line in (look, *COMMAND.findall(reference), destroy):
+    for line in COMMAND.findall(guide):
         done = sandbox.run(*shlex.split(line), *(["--yes"] if "--destroy" in line else []))
         assert done.returncode == 0, (line, done.stderr.decode())
         if line.startswith("up"):

@@ -121,7 +121,7 @@ def test_minio_accepts_the_manuals_rule_for_old_versions(
     minio: MinIO, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     minio.use(monkeypatch)
-    [rules] = re.findall(r"```json\n(.*?)```", read("docs/reference/buckets.md"), re.DOTALL)
+    [rules] = re.findall(r"```json\n(.*?)```", read("docs/guides/archive.md"), re.DOTALL)
     client = servers.client_of(minio)
     client.create_bucket(Bucket="versions")
     client.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})
