@@ -11,7 +11,7 @@
 #
 # `ray up` returns when the first host is ready; `raycons up` waits for the others. `ray down` ends Ray on
 # the first host, and Ray on the others ends within ten minutes. The data stays in ~/raycons-data; after
-# the next `ray up`, `raycons up` resumes the cluster. docs/reference/hosts-disks-ports.md lists the ports
+# the next `ray up`, `raycons up` resumes the cluster. docs/guides/deployment.md lists the ports
 # that must be open between the hosts.
 cluster_name: raycons
 

@@ -1,4 +1,4 @@
-# The alarms of docs/reference/status-metrics-logs.md. Name this file under `rule_files` in prometheus.yml, or
+# Alerting rules for raycons. Name this file under `rule_files` in prometheus.yml, or
 # copy `groups` into the `spec` of a PrometheusRule. Fit the thresholds to your work.
 groups:
   - name: raycons-work

@@ -48,7 +48,7 @@ def test_its_options_exist() -> None:
     from raycons.cli.clusters import down, up
 
     known = {option for parameter in (*up.params, *down.params) for option in parameter.opts}
-    assert set(re.findall(r"`(--[a-z-]+)", PAGE)) <= known
+    assert set(re.findall(r"`(--[a-z-]+)", "\n".join(map(read, OPERATIONS)))) <= known
 
 
 def test_its_calls_take_these_arguments() -> None:

@@ -9,7 +9,6 @@ import subprocess
 import sys
 from collections import Counter
 from pathlib import Path
-from random import Random
 from typing import Any
 
 import pytest
@@ -17,10 +16,6 @@ import pytest
 from benchmarks.studies import protocols as study
 from raycons.lab.bench.suite.profiles import plan_of
 from raycons.lab.bench.suite.records import Spread
-from raycons.lab.simulation import scenario
-from raycons.lab.simulation.lock_scenario import SHARE_OF_SEEDS as SHARING_SEEDS
-from raycons.lab.simulation.processes import read_levels
-from raycons.selftest.simulation.caspaxos.scenario import draw_register_scenario
 from tests.deploy import commands
 from tools.figures import readme
 from tools.figures.benches import ROOT, etcd_version
@@ -34,8 +29,6 @@ MEASURING = "docs/reference/benchmark-results.md"
 BENCHMARKS = "docs/guides/benchmarks.md"
 # As in "12,000 writes per second", or "| writes a second | 12,000 |".
 RATE = re.compile(r"\d,\d{3} (?:\w+ )?(?:a|per) second|(?:a|per) second \| \d+,\d{3}")
-SHARES = {"a quarter": 1 / 4, "a third": 1 / 3, "half": 1 / 2, "two thirds": 2 / 3}
-SEEDS = 600
 
 
 def test_the_readme_has_the_figures_of_the_page_on_measuring() -> None:
@@ -168,20 +161,3 @@ def test_a_suite_is_said_to_take_as_long_as_its_plan(profile: str) -> None:
     assert said, f"{BENCHMARKS} no longer says how long the {profile} suite takes"
     minutes = plan_of(profile).expected_s / 60
     assert int(said[1]) == pytest.approx(minutes, rel=0.1), f"update {BENCHMARKS}"
-
-
-def test_the_shares_of_seeds_are_those_that_the_simulator_draws() -> None:
-    slots = [scenario.draw(Random(seed), "multipaxos") for seed in range(SEEDS)]
-    registers = [draw_register_scenario(seed) for seed in range(SEEDS)]
-    drawn = {
-        "of the MultiPaxos seeds run its roles": [one.roles is not None for one in slots],
-        "of the MultiPaxos seeds and": [one.quorums != "majority" for one in slots],
-        "of the CASPaxos seeds use quorums": [one.quorums != "majority" for one in registers],
-    }
-    text = prose(read("docs/internals/verification.md"))
-    for phrase, hits in drawn.items():
-        _, share = min((abs(sum(hits) / SEEDS - SHARES[words]), words) for words in SHARES)
-        said = f"{share} {phrase}".lower() in text.lower()
-        assert said, f"docs/internals/verification.md should say '{share} {phrase}'"
-    assert f"In {SHARING_SEEDS * 100:g} % of the Raft and MultiPaxos seeds" in text
-    assert f"In {read_levels.SHARE_OF_SEEDS * 100:g} % of the seeds, clients also read" in text

@@ -159,7 +159,9 @@ def test_optuna_resumes_after_a_kill_and_repeats_no_finished_trial(
 
     trials, hanging = folder / "trials", folder / "hanging"
     objective = OBJECTIVE.format(trials=str(trials), hanging=str(hanging))
-    source = program("examples/tune.py").replace("def objective(params: dict) -> float:\n", objective)
+    source = program("examples/tune.py").replace(
+        "def objective(params: dict) -> float:\n", objective
+    )
     Path("tune.py").write_text(source)
     environment = os.environ | {"RAY_ADDRESS": ray.get_runtime_context().gcs_address}
 

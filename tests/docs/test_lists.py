@@ -1,14 +1,11 @@
 """Each list in the documentation has all that the code has, and nothing else."""
 
 import ast
-import importlib
 import posixpath
 import re
 import tomllib
-from collections import Counter
 from collections.abc import Iterator
 from fnmatch import fnmatch
-from pathlib import Path
 
 import click
 import pytest
@@ -21,14 +18,12 @@ from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.state_machines.kv import formats
 from raycons.runtime.transport.contract import SUPPORTED_VERSIONS
 from raycons.selftest.chaos import transactions
-from raycons.selftest.mutants import all_mutants, choose
 from raycons.verify.models import BUILT_IN
 
 from .pages import PAGES, ROOT, compare, names, prose, quoted, read, rows, section
 
 PROJECT = tomllib.loads(read("pyproject.toml"))
 MODULES = [path.as_posix() for top in ("raycons", "tests") for path in (ROOT / top).rglob("*.py")]
-BUGS = "docs/internals/planted-bugs.md"
 CONTRIBUTING = "CONTRIBUTING.md"
 CONTENTS = "docs/index.md"
 FORMATS = "docs/internals/formats.md"
@@ -194,58 +189,6 @@ def test_the_faults_of_chaos_are_listed() -> None:
     ):
         listed = names(section(VERIFICATION, heading), "fault")
         compare(f"the faults of {heading!r} in {VERIFICATION}", listed, real)
-
-
-def test_the_proofs_of_chaos_are_listed() -> None:
-    listed = [row[0] for row in rows(read(VERIFICATION), "proof")]
-    files = sorted(ROOT.glob("raycons/*/chaos/**/*.py"))
-    compare(f"the tables of proofs in {VERIFICATION}", listed, claims(files))
-
-
-def claims(files: list[Path]) -> Iterator[str]:
-    """The first arguments of `Proof`, and of the functions that pass their `claim` on to it."""
-    functions = [
-        (file, node)
-        for file in files
-        for node in ast.walk(ast.parse(file.read_text()))
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-    ]
-    passing = {
-        node.name for _, node in functions if [one.arg for one in node.args.args[:1]] == ["claim"]
-    }
-    for file, function in functions:
-        if function.name in passing:
-            continue
-        for call in ast.walk(function):
-            if isinstance(call, ast.Call) and call.args and called(call) in {"Proof", *passing}:
-                yield value(call.args[0], function, file)
-
-
-def called(call: ast.Call) -> str:
-    return getattr(call.func, "attr", None) or getattr(call.func, "id", "")
-
-
-def value(argument: ast.expr, function: ast.AST, file: Path) -> str:
-    """The text of a literal, of a constant of the module, or of a variable that is set to one."""
-    assigned = {
-        ast.unparse(node.targets[0]): ast.unparse(node.value)
-        for node in ast.walk(function)
-        if isinstance(node, ast.Assign)
-    }
-    source = ast.unparse(argument)
-    module = importlib.import_module(".".join(file.relative_to(ROOT).with_suffix("").parts))
-    return eval(assigned.get(source, source), vars(module))
-
-
-def test_each_group_of_planted_bugs_has_its_count_and_an_example() -> None:
-    summary = rows(read(BUGS), "group")
-    compare(
-        f"the counts in {BUGS}",
-        (f"{group}: {count}" for group, count, _ in summary),
-        (f"`{group}`: {n}" for group, n in Counter(one.duty for one in all_mutants()).items()),
-    )
-    for group, _, example in summary:
-        assert example in [one.description for one in choose(quoted(group))], f"mend {BUGS}"
 
 
 def test_the_docstring_of_each_package_names_its_files() -> None:

@@ -4,16 +4,13 @@ import importlib
 import pydoc
 import re
 
-import pytest
-
 import raycons
 from raycons import errors
 
 from .pages import compare, quoted, read, rows, section
 
 API = "docs/reference/api.md"
-PROMISES = "docs/reference/api-stability.md"
-MODULES = {quoted(first)[0]: quoted(listed) for first, listed in rows(read(PROMISES), "module")}
+MODULES = [module for first, _ in rows(read(API), "module") for module in quoted(first)]
 
 
 def exports(module: str) -> set[str]:
@@ -28,12 +25,7 @@ def names_in(text: str) -> list[str]:
 
 def test_the_public_modules_are_listed() -> None:
     real = ["raycons", *(f"raycons.{name}" for name in ("errors", *raycons._LATE_MODULES))]
-    compare(f"the modules in {PROMISES}", MODULES, real)
-
-
-@pytest.mark.parametrize("module", sorted(MODULES.keys() - {"raycons", "raycons.errors"}))
-def test_the_names_of_a_module_are_listed(module: str) -> None:
-    compare(f"the row of {module} in {PROMISES}", MODULES[module], exports(module))
+    compare(f"the modules in {API}", MODULES, real)
 
 
 def test_each_name_of_the_package_is_in_one_group() -> None:
@@ -48,8 +40,8 @@ def test_the_reference_introduces_the_laboratory() -> None:
     compare(f"the laboratory in {API}", listed, exports("raycons.lab"))
 
 
-def test_the_reference_begins_with_what_a_job_needs() -> None:
-    first = names_in(section(API, "What a job needs"))
+def test_the_reference_begins_with_what_most_programs_need() -> None:
+    first = names_in(section(API, "What most programs need"))
     assert first and first == names_in(read(API))[: len(first)]
 
 

@@ -95,7 +95,9 @@ def test_the_programs_and_commands_of_the_guide(
 ) -> None:
     sandbox.environment |= minio.environment
     url = minio.use(monkeypatch)
-    guide = re.sub(r"s3://bucket/ml|ml\.archive", url, GUIDE).replace("s3://other/ml", f"{url}-moved")
+    guide = re.sub(r"s3://bucket/ml|ml\.archive", url, GUIDE).replace(
+        "s3://other/ml", f"{url}-moved"
+    )
     program = "\n".join(PYTHON.findall(guide)).replace("time.sleep(1)", "pass")
     first = run(sandbox, program)
     lose_disks(sandbox)

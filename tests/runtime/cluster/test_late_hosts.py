@@ -101,7 +101,7 @@ def test_a_durable_actor_leaves_a_host_that_was_cut_off_and_is_never_two(tmp_pat
 import json
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-os.environ["RAY_health_check_timeout_ms"] = "2000"  # as in docs/reference/durable-actors.md
+os.environ["RAY_health_check_timeout_ms"] = "2000"  # as in docs/guides/failures.md
 
 
 def on(address):

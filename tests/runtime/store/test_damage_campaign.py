@@ -1,7 +1,7 @@
 """Flips, zeroes, truncates and deletes each file of a store, one damage at a time.
 
 Each outcome is an intact store or a refusal. The store is copied while it is open, which leaves
-what a kill leaves, so none of the exceptions in `docs/internals/identity.md` applies.
+what a kill leaves, so none of the exceptions in `docs/internals/storage.md` applies.
 """
 
 import os
