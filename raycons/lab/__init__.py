@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from raycons.lab.checking.nodes.scenario import Scenario
     from raycons.lab.checking.result import CheckResult
     from raycons.lab.experiments.experiment import Experiment
+    from raycons.lab.experiments.explanations.explanation import Explanation
     from raycons.lab.experiments.verdict import Verdict
     from raycons.lab.grids.results import Results
     from raycons.lab.grids.running import sweep
@@ -51,6 +52,7 @@ __all__ = [
     "CheckResult",
     "Counterexample",
     "Experiment",
+    "Explanation",
     "Faults",
     "Figure",
     "MultiPaxos",
@@ -74,6 +76,7 @@ _MODULE_OF = {
     "CheckResult": "checking.result",
     "Counterexample": "checking.contract",
     "Experiment": "experiments.experiment",
+    "Explanation": "experiments.explanations.explanation",
     "Faults": "checking.nodes.faults",
     "Figure": "report.figure",
     "PaxosByHand": "simulation.by_hand",

@@ -22,7 +22,9 @@ actor           the Ray actor of such a member
 node_backends   a user's `Node` class on both bases
 
 results         tables, verdict and picture, from a back end or a saved record
+tables          converts rows to a DataFrame
 saved           that record, and its file
+explanations    the critical path of each operation
 outages         the periods in which clients waited
 elections       the phases of elections, from events and operations
 terms           terms and ballots as values that sort

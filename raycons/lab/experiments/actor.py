@@ -10,13 +10,13 @@ from raycons.charts.events import Event
 from raycons.consensus.contract import Term
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.lab.experiments.contract import MemberLog, log_of
+from raycons.lab.experiments.explanations.recorder import CauseLog, CauseRecorder, Chunk
 from raycons.lab.variants.links import Links
 from raycons.lab.variants.runner import ExperimentRunner, MessageCounts
 from raycons.runtime.member.actor import Member
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.member.monitoring.trace_recorder import (
     MAX_MESSAGES_PER_POLL,
-    TraceRecorder,
     member_label,
 )
 from raycons.runtime.member.spec import MemberSpec
@@ -38,12 +38,13 @@ class Observation(NamedTuple):
     decisions: Sequence[bytes] = ()  # of a `Node`
     remarks: Sequence[str] = ()  # on its persistent fields
     object_reports: ObjectReports | None = None
+    causes: Sequence[Chunk] = ()
 
 
 class MemberUnderTest(Member):
     """Unlike a usual member, it is never restarted by Ray, and exits with its driver."""
 
-    _recorder: TraceRecorder | None = None
+    _recorder: CauseRecorder | None = None
     _never = asyncio.Event()  # it keeps its waiters from the garbage collector
 
     def __init__(self, spec: MemberSpec) -> None:
@@ -66,7 +67,8 @@ class MemberUnderTest(Member):
         replica = getattr(runner.engine, "replica", None)
         if self._recorder is None:
             status = runner.engine.status(boottime())
-            self._recorder = TraceRecorder(process.spec.id, boottime)
+            self._recorder = CauseRecorder(process.spec.id, boottime, CauseLog(boottime))
+            self._recorder.log.watch_engine(runner.engine)
             self._recorder.role_changed(status["role"], status["term"], "started")
             runner.set_recorder(self._recorder)
         commit = replica.commit if replica else 0
@@ -86,6 +88,7 @@ class MemberUnderTest(Member):
             log_of(replica) if replica and (with_log or process.reason) else None,
             process.reason,
             object_reports=reports,
+            causes=self._recorder.log.take(),
         )
 
     async def wait_forever(self) -> None:

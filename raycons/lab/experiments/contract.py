@@ -20,6 +20,7 @@ from raycons.runtime.member.protocol import Action, AddLearner
 
 if TYPE_CHECKING:  # members import this module
     from raycons.lab.experiments.calls import Call, Period
+    from raycons.lab.experiments.explanations.recorder import Recording
     from raycons.lab.experiments.objects.reports import ObjectReports
 
 # The texts of crashes that no step has caused.
@@ -113,6 +114,9 @@ class Observations(Protocol):
 
     def events(self, *, messages: bool) -> list[Event]:
         """The roles, commits and outages of all members in order, and some of their messages."""
+
+    def recording(self) -> Recording:
+        """The inputs and outputs of all members and connections."""
 
     def messages(self) -> MessageCounts:
         """The number of messages that members have sent to each other."""

@@ -13,15 +13,17 @@ from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.errors import ClusterError, Unsupported
 from raycons.lab.experiments.actor import MemberUnderTest, Observation
+from raycons.lab.experiments.explanations.recorder import CauseLog, identify
 from raycons.lab.experiments.objects.reports import ObjectReports
 from raycons.lab.experiments.ray_base import RayBase, gather_all
-from raycons.lab.experiments.ray_clients import StoreConnection
+from raycons.lab.experiments.ray_clients import LoggedTransport, StoreConnection
 from raycons.lab.experiments.ray_member import RayMember
 from raycons.lab.experiments.spec import ExperimentSpec
 from raycons.lab.experiments.workload import Connection, Workload
 from raycons.lab.variants.places import nearest_member
 from raycons.lab.variants.runner import with_runner
 from raycons.runtime.client.background import background
+from raycons.runtime.client.driver import MakeTransport
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.connection import ClusterLocator, local_host, transport_to
 from raycons.runtime.cluster.member_actors import ClusterSpec, new_uuid
@@ -68,12 +70,19 @@ class RayBackend(RayBase):
 
     async def _connect(self, homes: Iterable[ReplicaId]) -> list[Connection]:
         self._make_transport = await transport_to(self._cluster, self._addresses, independent=True)
-        return [StoreConnection(self._open_client(home)) for home in homes]
+        connections: list[Connection] = []
+        for home in homes:
+            log = self._new_log(identify)
+            connections.append(StoreConnection(self._open_client(home, log)))
+            if log is not None:
+                log.watch_operations(connections[-1])
+        return connections
 
-    def _open_client(self, home: ReplicaId) -> AsyncClient:
+    def _open_client(self, home: ReplicaId, log: CauseLog | None = None) -> AsyncClient:
         locator, duties = ClusterLocator(self._cluster, self._make_transport), self._spec.duties
+        make: MakeTransport = partial(self._locate, home, locator.transport)
         client = AsyncClient(
-            partial(self._locate, home, locator.transport),
+            make if log is None else partial(LoggedTransport, make, log),
             {id: at for id, at in self._addresses.items() if duties.get(id, Duty.ALL).applies},
             locator.find_addresses,
             home=local_host(),

@@ -40,9 +40,12 @@ from raycons.lab.experiments.contract import (
     failed_assertion,
     without_messages,
 )
+from raycons.lab.experiments.explanations.recorder import CauseLog, Identify, Recording
+from raycons.lab.experiments.explanations.sampling import Sampler
 from raycons.lab.experiments.ray_clients import LoopScheduler
 from raycons.lab.experiments.ray_member import RayMember
 from raycons.lab.experiments.ray_node import WatchedAgent
+from raycons.lab.experiments.simulated_base import client_address
 from raycons.lab.experiments.spec import ExperimentSpec
 from raycons.lab.experiments.workload import Connection, Workload
 from raycons.lab.simulation.tracing import PAUSED, describe_cut
@@ -85,6 +88,8 @@ class RayBase(ABC):
         self._folders: dict[str, tuple[WatchedAgent, str]] = {}  # by node
         self._cancel_reaping: dict[str, Cancel] = {}
         self._connections: list[Connection] = []
+        self._logs: list[CauseLog] = []  # theirs
+        self._sampler = Sampler()
         self._located: list[LocatedTransport] = []
         self._resources = contextlib.AsyncExitStack()  # released before the members
         self._reservation = self._resources.enter_context(HostReservation())
@@ -168,6 +173,13 @@ class RayBase(ABC):
         await gather_all(self._observe_member(each, with_log=False) for each in started)
         await gather_all(it.configure("locate", self._addresses) for it in self._members.values())
 
+    def _new_log(self, identify: Identify) -> CauseLog | None:
+        """The log of the next connection, if the workload's operations are explained."""
+        if not self._workload.is_explained:
+            return None
+        self._logs.append(CauseLog(boottime, identify))
+        return self._logs[-1]
+
     def _locate(
         self, home: ReplicaId, make: MakeTransport, handler: ClientHandler
     ) -> ClientTransport:
@@ -223,6 +235,12 @@ class RayBase(ABC):
                 return self.close_soon()
             async with self._lock:
                 await self._poll()
+                self._collect_logs()
+                self._sampler.thin(self._workload.calls, boottime())
+
+    def _collect_logs(self) -> None:
+        for number, log in enumerate(self._logs):
+            self._sampler.add(client_address(number), log.take())
 
     def _running(self) -> list[RayMember]:
         return [member for member in self._members.values() if member.is_running]
@@ -254,6 +272,7 @@ class RayBase(ABC):
                 return
             self._error = error
         else:
+            self._sampler.add(member.id, seen.causes, member.offset_s)
             self._observed(member, seen)
             if not (failure := seen.failure):
                 return
@@ -416,6 +435,15 @@ class RayBase(ABC):
         return merge_histories(
             histories if messages else without_messages(histories), complete=False
         )
+
+    def recording(self) -> Recording:
+
+        async def collect() -> Recording:
+            self._collect_logs()
+            return self._sampler.recording()
+
+        self._refresh(self._observe)
+        return self._wait(collect)
 
     def calls(self, now: float) -> list[Call]:
         return self._workload.snapshot(now)

@@ -8,10 +8,13 @@ from typing import Any
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.bench.harness.workload import PACE_S
 from raycons.lab.experiments.calls import Call
+from raycons.lab.experiments.explanations.recorder import RECEIVED, SENT, CauseLog
 from raycons.lab.experiments.workload import Done, outcome_of, request_of
+from raycons.runtime.client.driver import MakeTransport
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.state_machines.kv.objects import AwaitCondition
+from raycons.runtime.transport.contract import ClientHandler
 
 
 class LoopScheduler:
@@ -64,6 +67,26 @@ class StoreConnection:
             self._client.begin(request, timeout_s, _Receiver(done))
         else:
             self._client.begin_read(request, call.level, timeout_s, _Receiver(done))
+
+
+class LoggedTransport:
+    """Stands between a client and its transport, and records the messages."""
+
+    def __init__(self, make: MakeTransport, log: CauseLog, handler: ClientHandler) -> None:
+        self._log, self._handler = log, handler
+        self.connected, self.lost = handler.connected, handler.lost
+        self._transport = transport = make(self)
+        self.flush, self.close = transport.flush, transport.close
+        self.update_addresses = transport.update_addresses
+        self.why_unreachable = transport.why_unreachable
+
+    def send(self, member: ReplicaId, message: Any) -> None:
+        self._log.message(SENT, member, message)
+        self._transport.send(member, message)
+
+    def received(self, member: ReplicaId, message: Any) -> None:
+        self._log.message(RECEIVED, member, message)
+        self._handler.received(member, message)
 
 
 class _Receiver:

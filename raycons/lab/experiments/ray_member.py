@@ -42,7 +42,7 @@ class RayMember:
         self._actor: Any = None
         self._pid = 0
         self._clock = ClockOffset()
-        self._offset_s = 0.0
+        self.offset_s = 0.0  # what to add to its times
         self._reported: list[Event] = []  # on the member's clock
         self._noted: list[Event] = []  # on the driver's
         self._watcher: asyncio.Task[None] | None = None
@@ -148,7 +148,7 @@ class RayMember:
         """Fetch the member's news."""
         sent_s = boottime()
         seen: Observation = await self.call("observe", with_log)
-        self._offset_s = self._clock.add(sent_s, seen.at_s, boottime())
+        self.offset_s = self._clock.add(sent_s, seen.at_s, boottime())
         self._reported += seen.events
         self.led_term, self.commit = seen.led_term, max(self.commit, seen.commit)
         self.sent += seen.sent
@@ -216,7 +216,7 @@ class RayMember:
 
     def _shifted(self, reported: list[Event]) -> list[Event]:
         """One offset for all events keeps their distances exact."""
-        return [replace(each, at_s=each.at_s + self._offset_s) for each in reported]
+        return [replace(each, at_s=each.at_s + self.offset_s) for each in reported]
 
     async def close(self) -> None:
         """Kill the process, even a paused one, but keep the member's last state for the results."""

@@ -8,7 +8,7 @@ import dataclasses
 import math
 import os
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -24,10 +24,15 @@ from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.causes import CauseFinder
 from raycons.lab.experiments.contract import NODE_DIED, RAY_KILLED, Backend
 from raycons.lab.experiments.elections import ElectionRow, election_rows
+from raycons.lab.experiments.explanations.conditions import Conditions
+from raycons.lab.experiments.explanations.explanation import Explanation
+from raycons.lab.experiments.explanations.paths import Part, PathFinder
+from raycons.lab.experiments.explanations.waits import CAUSES
 from raycons.lab.experiments.faults import ScriptedCluster
 from raycons.lab.experiments.outages import OutageDetector
 from raycons.lab.experiments.steps import Change, InjectedFault
-from raycons.lab.experiments.terms import BallotText, term_value
+from raycons.lab.experiments.tables import frame
+from raycons.lab.experiments.terms import term_value
 from raycons.lab.experiments.verdict import Verdict, judge
 from raycons.lab.nodes.agreement import rival_leader_remarks
 from raycons.lab.variants.links import check_milliseconds
@@ -38,6 +43,7 @@ from raycons.runtime.member.monitoring.message_text import format_term
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.trace.page import standalone
 from raycons.trace.trace import MIN_DURATION_S, Trace
+from raycons.util.numeric import whole_number
 
 if TYPE_CHECKING:
     import pandas
@@ -53,6 +59,7 @@ class ObservedCluster(ScriptedCluster):
     """Computes the results from `contract.Observations` alone, so a saved record has them, too."""
 
     _setup: saved.Setup
+    _paths: tuple[float, PathFinder] | None = None  # the latest, with its time
 
     @property
     def _start_s(self) -> float:
@@ -84,13 +91,13 @@ class ObservedCluster(ScriptedCluster):
         columns = {"client": int, "kind": object, "start_s": float, "latency_ms": float}
         columns |= {"ok": bool, "error": object, "location": object}
         listed = self._listed_calls(self._backend.now)
-        table = _frame((row for row, _ in listed), columns)
+        table = frame((row for row, _ in listed), columns)
         shared = share_connections(self._setup.locations, self._setup.arguments["connections"])
         table["connection"] = table.client.map(dict(enumerate(shared))).astype(int)
         if not self._has_object:
             return table
         methods = ((call.key, call.answer) for _, call in listed)
-        return table.join(_frame(methods, {"method": object, "raised": object}))
+        return table.join(frame(methods, {"method": object, "raised": object}))
 
     @property
     def _has_object(self) -> bool:
@@ -122,6 +129,65 @@ class ObservedCluster(ScriptedCluster):
         )
         return list(zip(rows, listed, strict=True))
 
+    def explain(self, operation: int) -> Explanation:
+        """Return the critical path of an operation, given its index in `operations`.
+
+        Print the result, or display it in a notebook as a waterfall. For an operation without an
+        answer, the path ends with what it is waiting for.
+
+        Raises BadArgument if there is no such operation.
+
+        >>> from raycons.lab import Experiment
+        >>> with Experiment("raft", rtt_ms=20, sync_ms=5) as x:
+        ...     x.run(0.1)
+        >>> [part.cause for part in x.explain(2).parts]
+        ['network', 'network', 'disk', 'network', 'network']
+        """
+        now = self._backend.now
+        listed, index = self._listed_calls(now), whole_number(operation)
+        if index is None or not 0 <= index < len(listed):
+            known = f"from 0 to {len(listed) - 1}" if listed else "but it has no rows"
+            raise BadArgument(
+                f"operation={operation!r}: expected an index of operations(), {known}"
+            )
+        row, call = listed[index]
+        title = row.kind if row.location is None else f"{row.kind} from {row.location}"
+        parts = self._parts(self._path_finder(now), row, call, now)
+        return Explanation(title, row.latency_ms, row.error, tuple(parts))
+
+    def breakdown(self) -> pandas.DataFrame:
+        """Return what the latency of each row of `operations` consists of, with the same index.
+
+        The columns `network_ms`, `disk_ms`, `queue_ms`, `timeout_ms`, `processing_ms` and
+        `unknown_ms` add up to the latency. A queue is a wait for other work, such as an earlier
+        sync or room in the window, or for a paused member. Elections and retries are timeouts.
+
+        Under heavy load on Ray, only the slowest operations and a sample of the others are
+        explained. The whole latency of the rest is unknown.
+        """
+        now = self._backend.now
+        finder, rows = self._path_finder(now), []
+        for row, call in self._listed_calls(now):
+            sums = dict.fromkeys(CAUSES, 0.0)
+            for part in self._parts(finder, row, call, now):
+                sums[part.cause] += part.duration_ms
+            rows.append(tuple(sums.values()))
+        return frame(rows, {f"{cause}_ms": float for cause in CAUSES})
+
+    def _path_finder(self, now: float) -> PathFinder:
+        if self._paths is None or self._paths[0] != now:
+            events = [*self._backend.events(messages=False), *self._link_events]
+            conditions = Conditions(events, self._member_labels())
+            self._paths = now, PathFinder(self._backend.recording(), conditions)
+        return self._paths[1]
+
+    def _parts(
+        self, finder: PathFinder, row: picture.OperationRow, call: Call, now: float
+    ) -> list[Part]:
+        has_place = row.location is not None and row.location not in self._ids
+        client = f"client in {row.location}" if has_place else "client"
+        return finder.parts(call, call.end_s or now, client)
+
     def outages(
         self, *, min_ms: float | None = None, by_location: bool = False
     ) -> pandas.DataFrame:
@@ -141,12 +207,12 @@ class ObservedCluster(ScriptedCluster):
         calls = self._calls_since_start(now)
         columns = {"start_s": float, "duration_ms": float, "ended": bool, "steps": object}
         if not by_location:
-            return _frame(self._outage_rows(calls, causes, now, min_s), columns)
+            return frame(self._outage_rows(calls, causes, now, min_s), columns)
         rows = []
         for location in dict.fromkeys(locations):
             local = [call for call in calls if locations[call.client] == location]
             rows += [(*row, location) for row in self._outage_rows(local, causes, now, min_s)]
-        return _frame(sorted(rows), columns | {"location": object})
+        return frame(sorted(rows), columns | {"location": object})
 
     def _outage_rows(
         self, calls: list[Call], causes: list[InjectedFault], now: float, min_s: float | None
@@ -225,7 +291,7 @@ class ObservedCluster(ScriptedCluster):
     def steps(self) -> pandas.DataFrame:
         """Return one row per step that changed the cluster: `start_s`, `duration_ms` and `step`."""
         rows = ((a - self._start_s, 1e3 * (b - a), text) for a, b, text, _ in self._faults)
-        return _frame(rows, {"start_s": float, "duration_ms": float, "step": object})
+        return frame(rows, {"start_s": float, "duration_ms": float, "step": object})
 
     def placement(self) -> pandas.DataFrame:
         """Return where each `member` ran: its `label` from `rtt_ms`, `host` and Ray `node`.
@@ -238,7 +304,7 @@ class ObservedCluster(ScriptedCluster):
             (member_label(id), self._labels.get(id), *homes.get(id, (None, None)), self._role(id))
             for id in homes or range(1, len(self._ids) + removed + 1)
         )
-        return _frame(rows, dict.fromkeys(("member", "label", "host", "node", "role"), object))
+        return frame(rows, dict.fromkeys(("member", "label", "host", "node", "role"), object))
 
     def elections(self) -> pandas.DataFrame:
         """Return one row per term or ballot that had a candidate or a new leader after time 0.
@@ -260,7 +326,7 @@ class ObservedCluster(ScriptedCluster):
             name: float if name.endswith(("_s", "_ms")) else None for name in ElectionRow._fields
         }
         later = (row for row in rows if row.start_s >= self._start_s)
-        return _frame((row._replace(start_s=row.start_s - self._start_s) for row in later), kinds)
+        return frame((row._replace(start_s=row.start_s - self._start_s) for row in later), kinds)
 
     def messages(self) -> pandas.DataFrame:
         """Return counts of the messages sent: `sender`, `receiver`, `type` and `count`.
@@ -271,7 +337,7 @@ class ObservedCluster(ScriptedCluster):
             (member_label(sender), member_label(receiver), kind, count)
             for (sender, receiver, kind), count in sorted(self._sent().items())
         )
-        return _frame(rows, {"sender": object, "receiver": object, "type": object, "count": int})
+        return frame(rows, {"sender": object, "receiver": object, "type": object, "count": int})
 
     def _sent(self) -> MessageCounts:
         return self._backend.messages() - Counter(dict(self._setup.sent_before))
@@ -295,7 +361,7 @@ class ObservedCluster(ScriptedCluster):
             for index, term in log.terms.items()
         )
         columns = {"member": object, "index": int, "term": None, "committed": bool, "role": object}
-        return _frame(rows, columns)
+        return frame(rows, columns)
 
     def check(self, *, timeout: float = CHECK_S) -> Verdict:
         """Check that the clients' history is linearizable. Print the result for an explanation.
@@ -414,6 +480,7 @@ class ObservedCluster(ScriptedCluster):
             idle_periods=backend.idle(now),
             verdict=verdict,
             saw_commits=self._saw_commits(),
+            causes=backend.recording(),
         )
 
     def _restore(self, record: saved.Record) -> None:
@@ -468,21 +535,3 @@ class ObservedCluster(ScriptedCluster):
 
 def _count(number: int, noun: str) -> str:
     return f"{number} {noun}{'s' * (number != 1)}"
-
-
-def _frame(rows: Iterable[tuple[Any, ...]], columns: Mapping[str, type | None]) -> pandas.DataFrame:
-    """A table whose columns have their types even if it is empty; None: that of the values."""
-    try:
-        import pandas
-    except ImportError as error:
-        raise ImportError("this table needs pandas: pip install 'raycons[notebooks]'") from error
-    kinds = {name: kind for name, kind in columns.items() if kind}
-    values = list(rows)
-    table = pandas.DataFrame(values, columns=list(columns)).astype(kinds)
-    for place, name in enumerate(columns):
-        if any(isinstance(row[place], BallotText) for row in values):
-            # Arrow would store ballots as plain strings, which sort differently.
-            with pandas.option_context("mode.string_storage", "python"):
-                ballots = pandas.Series([row[place] for row in values])
-            table[name] = ballots
-    return table

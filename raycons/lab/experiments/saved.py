@@ -27,6 +27,7 @@ from raycons.lab.experiments.contract import (
     SafetyViolation,
     without_messages,
 )
+from raycons.lab.experiments.explanations.recorder import Recording
 from raycons.lab.experiments.steps import Change, InjectedFault, parse_change
 from raycons.lab.experiments.verdict import Verdict
 from raycons.lab.variants.runner import MessageCounts
@@ -78,6 +79,7 @@ class Record(_Header):
     # On a user's class, whose code the file does not contain. None also if the check timed out.
     verdict: Verdict | None = None
     saw_commits: bool = True  # see `verdict.judge`; an older file keeps its verdict
+    causes: Recording = msgspec.field(default_factory=Recording)
     lost = ()  # not stored, because no member of a record can restart
 
     def faults(self) -> list[InjectedFault]:
@@ -105,6 +107,9 @@ class Record(_Header):
             return self.member_events
         # They are stored in causal order, which can differ from that of the members' clocks.
         return sorted(without_messages([self.member_events])[0], key=lambda event: event.at_s)
+
+    def recording(self) -> Recording:
+        return self.causes
 
     def messages(self) -> MessageCounts:
         return Counter(dict(self.sent))

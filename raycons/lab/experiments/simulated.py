@@ -24,6 +24,7 @@ from raycons.lab.experiments.contract import (
     log_of,
     without_messages,
 )
+from raycons.lab.experiments.explanations.recorder import RECEIVED, SENT, CauseRecorder
 from raycons.lab.experiments.objects.reports import ObjectReports, ReportingMachine
 from raycons.lab.experiments.safety import SafetyMonitor
 from raycons.lab.experiments.simulated_base import (
@@ -47,7 +48,7 @@ from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.cluster.settings import ClusterSettings
 from raycons.runtime.cluster.supervision.creation import initial_configuration
 from raycons.runtime.member.clock import time_of_day
-from raycons.runtime.member.monitoring.trace_recorder import member_label
+from raycons.runtime.member.monitoring.trace_recorder import TraceRecorder, member_label
 from raycons.runtime.member.opening import bootstrap, key_value_limits, open_engine
 from raycons.runtime.member.process.object_upkeep import UPKEEP_S
 from raycons.runtime.member.protocol import Action, AddLearner, GetStatus
@@ -88,11 +89,15 @@ class SimulatedBackend(SimulatedBase["_Member"]):
         for member in founders:
             member.bootstrap(initial_configuration(founders, spec.settings))
             self.network.add(member)
-        self._tracer = GroupTracer(self.world, self.network, founders)
+        self._tracer = GroupTracer(self.world, self.network, founders, self._recorder)
         self.set_links(spec.links)
         for process in (*founders, *clients):
             process.start()
         self._start_clients(clients)
+
+    def _recorder(self, id: ReplicaId, clock: Callable[[], float]) -> TraceRecorder:
+        log = self.members[id].log
+        return TraceRecorder(id, clock) if log is None else CauseRecorder(id, clock, log)
 
     def run(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
         self._tracer.limit_messages(self._traced_messages)
@@ -184,6 +189,7 @@ class _Member(MemberProcess):
         world, network, scenario = backend.world, backend.network, backend.scenario
         super().__init__(id, world, network, scenario, self._machine, lambda *_: None, duty=duty)
         self.host = f"host-{id}"
+        self.log = backend.new_log(id)
         self._backend = backend
         backend.configure_disk(id, self.disk)
         self._last_log: MemberLog | None = None
@@ -246,6 +252,8 @@ class _Member(MemberProcess):
         )
         if self._backend.spec.has_leader and self.duty.applies:
             engine.replica.drain = partial(self._drain, engine.replica.drain)
+        if self.log is not None:
+            self.log.watch_engine(engine)
         return engine
 
     def _drain(self, drain: Callable[[float], list[Effect]], now: float) -> list[Effect]:
@@ -295,6 +303,19 @@ class _Client(ClientProcess):
         super().__init__(address, backend.world, backend.network, backend.scenario, backend.members)
         self._nearest = nearest_member(home, backend.spec.delays_s)
         self._is_shared = len(backend._workload.locations) < backend._workload.clients
+        self._log = backend.new_log(address)
+        if self._log is not None:
+            self._log.watch_operations(self)
+
+    def send(self, member: ReplicaId, message: Any) -> None:
+        if self._log is not None:
+            self._log.message(SENT, member, message)
+        super().send(member, message)
+
+    def on_message(self, source: ReplicaId, message: Any) -> None:
+        if self._log is not None:
+            self._log.message(RECEIVED, source, message)
+        super().on_message(source, message)
 
     def start(self) -> None:
         super().start()

@@ -20,6 +20,7 @@ from raycons.lab.experiments.contract import (
     Placement,
     SafetyViolation,
 )
+from raycons.lab.experiments.explanations.recorder import CauseLog, Identify, Recording, identify
 from raycons.lab.experiments.spec import ExperimentSpec
 from raycons.lab.experiments.workload import Connection, Workload
 from raycons.lab.simulation.environment.disk import Disk
@@ -77,6 +78,8 @@ class SimulatedBase[P: Process](ABC):
         self._workload = workload
         self._connections: Sequence[Connection] = ()
         self._disk_delays_s: dict[ReplicaId, float] = {}
+        self._logs: dict[int, CauseLog] = {}
+        self._chunks: dict[int, list[bytes]] = {}
         self._is_running = False  # stays set if an exception interrupts an event
 
     def _start_clients(self, connections: Sequence[Connection]) -> None:
@@ -85,6 +88,19 @@ class SimulatedBase[P: Process](ABC):
             self.after(CONNECT_S, partial(self._workload.start, self), connections)
         else:
             self._workload.start(self, connections)
+
+    def new_log(self, address: int, identify: Identify = identify) -> CauseLog | None:
+        """The log of a member or a connection, if the workload's operations are explained."""
+        if not self._workload.is_explained:
+            return None
+        clock = partial(getattr, self.world, "now")
+        self._logs[address] = CauseLog(clock, identify, is_lazy=True)
+        return self._logs[address]
+
+    def recording(self) -> Recording:
+        for address, log in self._logs.items():
+            self._chunks.setdefault(address, []).extend(chunk.records for chunk in log.take())
+        return Recording({address: [*chunks] for address, chunks in self._chunks.items()})
 
     def configure_disk(self, id: ReplicaId, disk: Disk) -> None:
         """Give a member's disk the experiment's timing."""

@@ -99,6 +99,7 @@ class Workload:
         self._shares = share_connections(self.homes, self.connection_count)
         self.served: set[int] = set()  # the clients that have had an answer
         self.is_warming_up = False  # meanwhile, each client stops after its first answer
+        self.is_explained = True  # the back end records the causes of all steps
         self.idle_from_s = math.inf  # no operation begins after this time
         self.value_bytes = 0  # shorter values are padded to this size
         self.calls: list[Call] = []

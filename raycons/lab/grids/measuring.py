@@ -43,6 +43,7 @@ from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.experiment import Experiment
 from raycons.lab.experiments.simulated import SimulatedBackend
 from raycons.lab.experiments.verdict import Verdict, judge
+from raycons.lab.experiments.workload import Workload
 from raycons.lab.variants.places import REMOTE
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 
@@ -103,6 +104,11 @@ class MeasuredExperiment(Experiment):
             read_level=load.read_level,
             seed=seed,
         )
+
+    def _prepare(self, workload: Workload) -> None:
+        """Recording causes would slow down a measured round."""
+        super()._prepare(workload)
+        workload.is_explained = False
 
     def _protocol_arguments(self) -> dict[str, Any]:
         setup, shape = self._load.setup, self._load.shape

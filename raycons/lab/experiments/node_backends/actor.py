@@ -13,7 +13,8 @@ from typing import Any, NamedTuple
 
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.experiments.actor import Observation
-from raycons.lab.experiments.node_backends.messages import NodeCodec, PeerMessage
+from raycons.lab.experiments.explanations.recorder import CauseLog
+from raycons.lab.experiments.node_backends.messages import NodeCodec, PeerMessage, identify
 from raycons.lab.experiments.node_backends.runner import NodeRunner, node_recorder
 from raycons.lab.nodes.codec import ValueCodec, intact_size
 from raycons.lab.nodes.host import Host
@@ -46,6 +47,7 @@ class NodeSpec(NamedTuple):
     connections: int
     folder: str
     links: Links
+    is_explained: bool
 
 
 class NodeInfo(NamedTuple):
@@ -143,7 +145,8 @@ class _Process:
         self._spec, self._id = spec, spec.greeting.id
         self._loop = asyncio.get_running_loop()
         self._boot_time = time_of_day() - boottime()
-        self.recorder = node_recorder(self._id, boottime)
+        self.log = CauseLog(boottime, identify) if spec.is_explained else None
+        self.recorder = node_recorder(self._id, boottime, self.log)
         self.sent: MessageCounts = Counter()
         self._decisions: list[bytes] = []
         self._failure = ""
@@ -196,8 +199,18 @@ class _Process:
         decisions, self._decisions = self._decisions, []
         events = self.recorder.take(MAX_MESSAGES_PER_POLL)
         term, remarks = self._runner.led_term, list(journal.remarks.values())
+        causes = self.log.take() if self.log else []
         return Observation(
-            boottime(), term, 0, events, sent, None, self._failure, decisions, remarks
+            boottime(),
+            term,
+            0,
+            events,
+            sent,
+            None,
+            self._failure,
+            decisions,
+            remarks,
+            causes=causes,
         )
 
     @contextmanager
@@ -221,7 +234,7 @@ class _Process:
 
     def received(self, sender: ReplicaId, group: int, message: Any) -> None:
         with self._reporting_errors():
-            message = PeerMessage(message.kind, self._codec.decode(message.fields))
+            message = PeerMessage(message.kind, self._codec.decode(message.fields), message.number)
             receive = partial(self._runner.received, sender, message)
             self._emulator.message((sender, self._id), receive)
 
@@ -253,7 +266,7 @@ class _Process:
         with self._reporting_errors():
             if self._encoded[0] is not message.fields:
                 self._encoded = message.fields, self._codec.encode(dict(message.fields))
-            self.transport.send(to, 0, PeerMessage(message.kind, self._encoded[1]))
+            self.transport.send(to, 0, PeerMessage(message.kind, self._encoded[1], message.number))
 
     def respond(self, client: ClientId, message: object) -> None:
         self.transport.respond(client, 0, message)

@@ -10,11 +10,13 @@ member takes the delay between the two.
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from itertools import count
 
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import OutcomeUnknown, Unavailable
 from raycons.lab.experiments.calls import Call
+from raycons.lab.experiments.explanations.recorder import RECEIVED, SENT, CauseLog
 from raycons.lab.experiments.node_backends.messages import (
     ClientReply,
     ClientRequest,
@@ -22,7 +24,6 @@ from raycons.lab.experiments.node_backends.messages import (
     Hello,
 )
 from raycons.lab.experiments.workload import RETRY_PAUSE_S, Done, Scheduler, Workload
-from raycons.lab.nodes.host import Reply
 from raycons.lab.nodes.request import Request
 from raycons.lab.variants.links import Link
 from raycons.lab.variants.places import nearest_member
@@ -43,7 +44,9 @@ class NodeClient:
 
     send: Callable[[ReplicaId, object], None]  # set by the back end
 
-    def __init__(self, number: int, workload: Workload, scheduler: Scheduler) -> None:
+    def __init__(
+        self, number: int, workload: Workload, scheduler: Scheduler, log: CauseLog | None
+    ) -> None:
         self.home = workload.locations[number]
         self.leader = self.home or 1
         self.delays_s: Mapping[Link, float] = {}  # between members; set by the back end
@@ -55,6 +58,9 @@ class NodeClient:
         self._sent: dict[int, _Operation] = {}  # by the id of the request
         self._unsent: list[_Operation] = []
         self._is_ticking = False
+        self._log = log
+        if log is not None:
+            log.watch_operations(self)
 
     def think_s(self) -> float:
         return 0.0
@@ -100,11 +106,14 @@ class NodeClient:
         elif operation := self._sent.get(message.reply.request_id):
             if not self.home and (delay_s := self.delays_s.get((member, operation.member))):
                 self.has_delayed_replies = True
-                self._scheduler.after(delay_s, self._answered, message.reply)
+                self._scheduler.after(delay_s, partial(self._answered, member), message)
             else:
-                self._answered(message.reply)
+                self._answered(member, message)
 
-    def _answered(self, reply: Reply) -> None:
+    def _answered(self, member: ReplicaId, message: ClientReply) -> None:
+        if self._log is not None:
+            self._log.message(RECEIVED, member, message)
+        reply = message.reply
         operation = self._sent.pop(reply.request_id, None)
         if operation is None:
             return
@@ -131,7 +140,10 @@ class NodeClient:
     def _send(self, member: ReplicaId, operation: _Operation) -> None:
         call, id = operation.call, next(self._ids)
         operation.member, self._sent[id] = member, operation
-        self.send(member, ClientRequest(Request(id, call.op, call.key, call.value)))
+        message = ClientRequest(Request(id, call.op, call.key, call.value))
+        if self._log is not None:
+            self._log.message(SENT, member, message)
+        self.send(member, message)
 
     def _leave(self, member: ReplicaId) -> None:
         """Turn to the next member by distance, and after the farthest to the nearest again."""

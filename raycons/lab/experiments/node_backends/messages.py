@@ -4,6 +4,7 @@ from typing import Any
 
 import msgspec
 
+from raycons.lab.experiments.explanations.recorder import Identity
 from raycons.lab.nodes.host import Reply
 from raycons.lab.nodes.request import Request
 from raycons.runtime.transport.contract import Malformed
@@ -18,6 +19,7 @@ class PeerMessage(_Message, frozen=True):
 
     kind: str
     fields: Any  # a dictionary, which Ray's back end encodes for the way
+    number: int = 0  # among the messages of the sender's process
 
 
 class Hello(_Message, frozen=True):
@@ -47,6 +49,16 @@ class Elected(_Message, frozen=True):
     """Node to all clients: it has announced that it leads."""
 
     term: int
+
+
+def identify(message: PeerMessage | ClientRequest | ClientReply) -> Identity:
+    """See `CauseLog`."""
+    if isinstance(message, PeerMessage):
+        return message.number, message.kind, None
+    if isinstance(message, ClientRequest):
+        id = message.request.id
+        return id, "read request" if message.request.op == "get" else "write request", id
+    return message.request, "refusal" if message.reply.refused else "reply", message.request
 
 
 _encode = msgspec.msgpack.Encoder().encode

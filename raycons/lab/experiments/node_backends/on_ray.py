@@ -14,7 +14,7 @@ from raycons.lab.experiments.contract import Leadership, SafetyViolation
 from raycons.lab.experiments.node_backends.actor import MemberNode, NodeSpec
 from raycons.lab.experiments.node_backends.client import NodeClient
 from raycons.lab.experiments.node_backends.contract import NodeBackend
-from raycons.lab.experiments.node_backends.messages import NodeCodec
+from raycons.lab.experiments.node_backends.messages import NodeCodec, identify
 from raycons.lab.experiments.ray_base import RayBase
 from raycons.lab.experiments.ray_clients import LoopScheduler
 from raycons.lab.experiments.ray_member import RayMember
@@ -92,6 +92,7 @@ class RayNodes(RayBase, NodeBackend):
             len(self._workload.locations),
             folder,
             self._links,
+            self._workload.is_explained,
         )
         info = await member.spawn(MemberNode, f"{self._name}-{member.name}", spec)
         self._addresses[member.id] = info.address
@@ -114,7 +115,7 @@ class RayNodes(RayBase, NodeBackend):
             client_context=ray_tls_contexts().client,
         )
         for number, home in enumerate(homes):
-            client = NodeClient(number, self._workload, LoopScheduler())
+            client = NodeClient(number, self._workload, LoopScheduler(), self._new_log(identify))
             transport = self._locate(home, make, client)
             self._resources.push_async_callback(transport.close)
             self._transports.append(transport)

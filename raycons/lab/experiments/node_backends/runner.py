@@ -8,17 +8,20 @@ import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import is_dataclass
-from itertools import islice
+from itertools import count, islice
 from typing import Any, Protocol
 
 from raycons.charts.events import Kind
 from raycons.consensus.quorum import ReplicaId
+from raycons.lab.experiments.explanations import recorder as actions
+from raycons.lab.experiments.explanations.recorder import CauseLog, CauseRecorder
 from raycons.lab.experiments.node_backends.messages import (
     ClientReply,
     ClientRequest,
     Elected,
     Hello,
     PeerMessage,
+    identify,
 )
 from raycons.lab.nodes.host import Effects, Host
 from raycons.lab.nodes.journal import Change
@@ -42,6 +45,7 @@ class NodePorts(Protocol):
     """The I/O of a node's process."""
 
     recorder: TraceRecorder
+    log: CauseLog | None  # that of the recorder
     sent: MessageCounts
 
     @property
@@ -67,22 +71,16 @@ class NodePorts(Protocol):
         """Report that the node has stopped."""
 
 
-def node_recorder(id: ReplicaId, clock: Callable[[], float]) -> TraceRecorder:
+def node_recorder(id: ReplicaId, clock: Callable[[], float], log: CauseLog | None) -> TraceRecorder:
     """A recorder that shows the kinds and fields of messages."""
-    return TraceRecorder(id, clock, describe=_describe)
-
-
-def _kind_of(message: PeerMessage | ClientRequest | ClientReply) -> str:
-    if isinstance(message, PeerMessage):
-        return message.kind
-    if isinstance(message, ClientRequest):
-        return "read request" if message.request.op == "get" else "write request"
-    return "refusal" if message.reply.refused else "reply"
+    if log is None:
+        return TraceRecorder(id, clock, _describe)
+    return CauseRecorder(id, clock, log, _describe)
 
 
 def _describe(message: PeerMessage | ClientRequest | ClientReply) -> str:
     if not isinstance(message, PeerMessage):
-        return _kind_of(message)
+        return identify(message)[1]
     fields = []
     for name, value in message.fields.items():
         if isinstance(value, _CONTAINERS) and len(value) > MAX_TRACED_ITEMS:
@@ -119,8 +117,9 @@ class NodeRunner:
         self._id = self._ids[host.name]
         self._buffered: dict[ReplicaId, list[PeerMessage]] = {id: [] for id in self._ids.values()}
         self._clients: dict[int, ClientId] = {}  # by connection
-        self._held: deque[tuple[int, Effects]] = deque()  # with the record that each waits for
+        self._held: deque[tuple[int, int, Effects]] = deque()  # the awaited record, and an id
         self._written = self._durable = 0
+        self._log, self._numbers = ports.log, count()
         self._alarm_at = math.inf
         self._has_failed = False
 
@@ -137,6 +136,8 @@ class NodeRunner:
         """A message from a peer, or from this node."""
         if sender != self._id:
             self._ports.recorder.received(sender, message)
+        elif self._log is not None:
+            self._log.message(actions.RECEIVED, sender, message)
         self._call(self.host.deliver, member_label(sender), message.kind, message.fields)
 
     def client_received(self, client: ClientId, message: Hello | ClientRequest) -> None:
@@ -154,11 +155,11 @@ class NodeRunner:
         """The journal is on disk up to this record."""
         self._durable = number
         self._ports.recorder.synced(number)
-        self._release_durable()
-
-    def _release_durable(self) -> None:
-        while self._held and self._held[0][0] <= self._durable and not self._has_failed:
-            self._release(self._held.popleft()[1])
+        while self._held and self._held[0][0] <= number and not self._has_failed:
+            _, step, effects = self._held.popleft()
+            if self._log is not None and (effects.sends or effects.replies):
+                self._log.add(actions.RELEASED, 0, step)
+            self._release(effects)
 
     def fail(self, error: NodeError) -> None:
         """Stop the node."""
@@ -182,15 +183,19 @@ class NodeRunner:
             self._ports.append(effects.changes, self._written)
         if effects.timers:
             self._set_alarm()
-        self._held.append((self._written, effects))
-        self._release_durable()
+        if self._written > self._durable:
+            self._held.append((self._written, step := next(self._numbers), effects))
+            if self._log is not None and (effects.sends or effects.replies):
+                self._log.add(actions.HELD, 0, step)
+        elif not self._has_failed:
+            self._release(effects)
 
     def _release(self, effects: Effects) -> None:
         ports = self._ports
         for decision in effects.decisions:
             ports.decided(decision)
         for send in effects.sends:
-            self._send(self._ids[send.to], PeerMessage(send.kind, send.fields))
+            self._send(self._ids[send.to], PeerMessage(send.kind, send.fields, next(self._numbers)))
         for reply in effects.replies:
             if self._clients and (number := reply.request_id % self._connections) in self._clients:
                 client, message = self._clients[number], ClientReply(reply)
@@ -200,6 +205,8 @@ class NodeRunner:
     def _send(self, to: ReplicaId, message: PeerMessage) -> None:
         ports = self._ports
         if to == self._id:
+            if self._log is not None:
+                self._log.message(actions.SENT, to, message)
             ports.call_later(MIN_DELAY_S, self.received, to, message)
             return
         ports.sent[self._id, to, message.kind] += 1
@@ -233,5 +240,8 @@ class NodeRunner:
         if deadline == self._alarm_at:
             self._alarm_at = math.inf
             for name in sorted(self.host.timers, key=self.host.timers.__getitem__):
+                due_s = self.host.timers.get(name, math.inf) - MIN_DELAY_S
+                if self._log is not None and due_s <= self._ports.now:
+                    self._log.add(actions.TIMER, 0, str(name))
                 self._call(self.host.fire, name)
             self._set_alarm()

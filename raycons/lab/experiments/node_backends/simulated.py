@@ -15,6 +15,7 @@ from raycons.lab.experiments.contract import (
 )
 from raycons.lab.experiments.node_backends.client import NodeClient
 from raycons.lab.experiments.node_backends.contract import NodeBackend
+from raycons.lab.experiments.node_backends.messages import identify
 from raycons.lab.experiments.node_backends.runner import NodeRunner, node_recorder
 from raycons.lab.experiments.simulated_base import (
     SYNC_S,
@@ -49,7 +50,10 @@ class SimulatedNodes(SimulatedBase["_Process"], NodeBackend):
         self.agreement = AgreementMonitor()
         self._remarks: dict[str, str] = {}
         self.members |= {id: _Process(id, self) for id in spec.duties}
-        self.clients = [NodeClient(n, workload, self) for n in range(len(workload.locations))]
+        self.clients = [
+            NodeClient(n, workload, self, self.new_log(client_address(n), identify))
+            for n in range(len(workload.locations))
+        ]
         for number, client in enumerate(self.clients):
             client.send = partial(self.network.send, client_address(number))
             self.network.add(_ClientEndpoint(client_address(number), client))
@@ -148,7 +152,8 @@ class _Process:
         self._world = world = backend.world
         self.incarnation, self.running, self.paused = 0, False, False
         self.disk = Disk(world, world.random(f"disk {id}"), SYNC_S)
-        self.recorder, self.sent = node_recorder(id, lambda: world.now), backend.sent
+        self.log = backend.new_log(id, identify)
+        self.recorder, self.sent = node_recorder(id, lambda: world.now, self.log), backend.sent
         self._events: list[Event] = []
         self._records: list[Sequence[Change]] = []  # the disk holds their indexes
         self._inbox: list[Callable[[], None]] = []  # while it is paused

@@ -138,11 +138,15 @@ class ClientProcess:
         self.core.lost(peer, self.now)
         self.end_turn()
 
+    def send(self, member: EndpointId, message: Any) -> None:
+        """Send a request."""
+        self._network.send(self.id, member, message)
+
     def end_turn(self) -> None:
         """Carry out the core's outputs, and set the timer for its next deadline."""
         for output in self.core.end_of_turn(self.now):
             if isinstance(output, Transmit):
-                self._network.send(self.id, output.member, output.message)
+                self.send(output.member, output.message)
             elif isinstance(output, KeepConnected):
                 self._known = output.addresses
                 self.ever_known |= output.addresses.keys()

@@ -1,0 +1,374 @@
+"""Explanations name the cause that a test has planted."""
+
+import pickle
+import runpy
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree
+
+import msgspec
+import numpy as np
+import pytest
+
+import raycons
+from raycons.lab import Experiment, Explanation, load
+from raycons.lab.experiments.calls import Call
+from raycons.lab.experiments.explanations import recorder, sampling
+from raycons.lab.experiments.explanations.conditions import Conditions
+from raycons.lab.experiments.explanations.paths import PathFinder
+from raycons.lab.experiments.explanations.recorder import CauseLog, Chunk, Recording
+
+EXAMPLES = Path(__file__).parents[3] / "examples" / "protocols"
+NodeRaft = runpy.run_path(str(EXAMPLES / "raft.py"))["Raft"]
+ALL = pytest.mark.parametrize("protocol", ["raft", "multipaxos", "caspaxos", NodeRaft])
+WITH_A_LOG = pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
+
+
+def run(
+    protocol: Any, fault: Callable[[Experiment], object], seconds: float = 0.3, **options: Any
+) -> Experiment:
+    with Experiment(protocol, **{"rtt_ms": 20, "read_share": 0, **options}) as x:
+        x.run(0.05)
+        fault(x)
+        x.run(seconds)
+    table = x.breakdown()
+    assert table.index.equals(x.operations().index)
+    assert np.allclose(table.sum(axis=1), x.operations().latency_ms, atol=1e-4)
+    assert (table >= 0).all(axis=None)
+    assert options.get("backend") == "ray" or not table.unknown_ms.any()
+    return x
+
+
+def slowest(x: Experiment) -> Explanation:
+    return x.explain(x.operations().latency_ms.idxmax())
+
+
+def longest(x: Experiment) -> tuple[str, str]:
+    part = max(slowest(x).parts, key=lambda part: part.duration_ms)
+    return part.cause, part.description
+
+
+def slow_disks(x: Experiment) -> None:
+    x.slow_disk(x.members, ms=60)
+
+
+def slow_links(x: Experiment) -> None:
+    x.delay(x.leader, ms=30)
+
+
+def pause(x: Experiment) -> None:
+    x.pause(leader := x.leader)
+    x.run(0.1)
+    x.resume(leader)
+
+
+def lose_messages(x: Experiment) -> None:
+    x.cut(leader := x.leader, [it for it in x.members if it != leader])
+    x.run(0.03)
+    x.heal()
+
+
+def test_a_write_from_afar_has_the_path_of_the_paper() -> None:
+    rtt_ms = {"ohio": {"paris": 90, "tokyo": 160}, "paris": {"tokyo": 220}, "tokyo": {}}
+    with Experiment(rtt_ms=rtt_ms, sync_ms=30, clients=["tokyo"], election_timeout_ms=2000) as x:
+        if x.placement().set_index("member").label[x.leader] != "ohio":
+            x.transfer("ohio")
+        x.run(2)
+    parts = x.explain(x.operations().index[-1]).to_pandas()
+    assert parts.cause.tolist() == ["network", "network", "disk", "network", "network"]
+    assert parts.duration_ms.tolist() == pytest.approx([80, 45, 30, 45, 80], abs=1)
+    assert parts.description[0] == "write request, client in tokyo to ohio"
+    assert parts.description[2] == "sync at paris"
+
+
+@ALL
+def test_a_slow_disk(protocol: Any) -> None:
+    x = run(protocol, slow_disks)
+    assert x.breakdown().iloc[-1].idxmax() == "disk_ms"
+
+
+@ALL
+def test_writes_wait_for_an_earlier_sync_of_a_slow_disk(protocol: Any) -> None:
+    x = run(protocol, lambda x: x.slow_disk(x.members, ms=30), 0.5, clients=4)
+    parts = [part for index in x.operations().index for part in x.explain(index).parts]
+    waits = {it.description[:-6] for it in parts if it.cause == "queue" and it.duration_ms > 10}
+    assert "earlier sync" in waits
+    assert "room in the window" not in waits
+
+
+@ALL
+@pytest.mark.parametrize("read_share", [0, 1])
+def test_a_slow_link(protocol: Any, read_share: int) -> None:
+    x = run(protocol, slow_links, read_share=read_share)
+    assert x.breakdown().network_ms.between(80, 83).any()
+    assert x.breakdown().sum().idxmax() == "network_ms"
+
+
+@WITH_A_LOG
+def test_a_full_window(protocol: str) -> None:
+    x = run(protocol, str, clients=24, rtt_ms=100, raft={"max_inflight_messages": 2})
+    queued = x.explain(x.breakdown().queue_ms.idxmax())
+    assert f"queue       room in the window at {x.leader}" in str(queued)
+    assert x.breakdown().queue_ms.max() > 40
+    assert x.breakdown().network_ms.max() < 105  # the round trips of others are not its own
+
+
+def test_the_round_trips_of_earlier_operations_are_a_wait() -> None:
+    x = run("caspaxos", str, clients=["m1"] * 4, keys=1, read_share=0)
+    assert x.breakdown().network_ms.max() < 45
+
+
+@ALL
+def test_a_pause(protocol: Any) -> None:
+    cause, text = longest(run(protocol, pause))
+    assert (cause, text[3:]) == ("queue", "is paused")
+
+
+@ALL
+def test_a_lost_message(protocol: Any) -> None:
+    cause, text = longest(run(protocol, lose_messages, 0.5))
+    assert cause == "timeout"
+    assert text.startswith("retry after")
+
+
+@pytest.mark.parametrize("protocol", ["raft", "multipaxos", NodeRaft])
+def test_an_election(protocol: Any) -> None:
+    x = run(protocol, lambda x: x.pause(x.leader), 1.0, read_share=1)
+    assert longest(x) == ("timeout", f"election timeout at {x.leader}")
+
+
+@ALL
+@pytest.mark.parametrize("read_share", [0, 0.5])
+def test_a_slow_follower_that_no_quorum_needs_is_never_blamed(
+    protocol: Any, read_share: float
+) -> None:
+    for seed in range(2):
+        with Experiment(
+            protocol, rtt_ms=10, clients=["m1"] * 3, read_share=read_share, seed=seed
+        ) as x:
+            slow = next(it for it in ("m3", "m2") if it != x.leader)
+            x.slow_disk(slow, ms=37)
+            x.delay(slow, ms=23)
+            x.run(0.3)
+        assert len(x.operations()) > 20
+        for index in x.operations().index:
+            assert not any(slow in part.description for part in x.explain(index).parts)
+
+
+def test_separate_roles_and_a_class() -> None:
+    x = run("multipaxos", str, roles="2,3,2,2", clients=2)
+    assert x.breakdown().network_ms.median() == pytest.approx(50, abs=3)
+
+    class Counter:
+        count = 0
+
+        def add(self) -> None:
+            self.count += 1
+
+    x = run("raft", slow_disks, state_machine=Counter, calls=lambda _: ("add",), read_share=None)
+    assert x.breakdown().iloc[-1].idxmax() == "disk_ms"
+
+
+def test_clients_that_share_a_connection_at_a_rate() -> None:
+    x = run("raft", str, clients=8, connections=1, rate=1000, read_share=0.5)
+    assert x.breakdown().network_ms.between(20, 24).all()
+
+
+@ALL
+@pytest.mark.parametrize(
+    ("fault", "cause", "words"),
+    [
+        (lambda x, others: x.kill(others), "timeout", "(down)"),
+        (lambda x, others: x.pause(others), "queue", "(paused)"),
+        (lambda x, others: x.cut(x.leader, others), "timeout", "(cut)"),
+        (lambda x, others: x.slow_disk(x.members, ms=5000), "disk", "sync at"),
+    ],
+)
+def test_an_unanswered_operation_shows_what_it_waits_for(
+    protocol: Any, fault: Any, cause: str, words: str
+) -> None:
+    x = run(protocol, lambda x: fault(x, [it for it in x.members if it != x.leader]), 0.14)
+    explanation = x.explain(x.operations().index[-1])
+    assert explanation.error == "Pending"
+    assert explanation.parts[-1].cause == cause
+    assert explanation.parts[-1].description.startswith("still waiting for")
+    assert words in explanation.parts[-1].description
+
+
+def test_an_operation_that_timed_out_shows_what_it_waited_for() -> None:
+    x = run("raft", lambda x: x.kill(x.followers), client_timeout=0.1)
+    failed = x.explain(x.operations().ok.idxmin())
+    assert failed.parts[-1].description.startswith("gave up waiting for append")
+
+
+def test_a_saved_experiment_has_the_same_explanations(tmp_path: Path) -> None:
+    x = run("raft", pause, clients=2)
+    x.save(tmp_path / "x.raycons")
+    for copy in (load(tmp_path / "x.raycons"), pickle.loads(pickle.dumps(x))):
+        assert copy.breakdown().equals(x.breakdown())
+        assert slowest(copy) == slowest(x)
+
+
+def test_a_file_without_causes_has_only_unknown_time() -> None:
+    x = load(Path(__file__).with_name("format-1.raycons"))
+    assert np.allclose(x.breakdown().unknown_ms, x.operations().latency_ms)
+
+
+def test_explaining_does_not_end_the_recording() -> None:
+    with Experiment(rtt_ms=20) as x:
+        x.run(0.05)
+        first = x.explain(0)
+        x.run(0.1)
+        assert x.explain(0) == first
+        assert not x.breakdown().unknown_ms.any()
+
+
+@pytest.mark.parametrize("operation", [-1, 10**6, 0.5, "0", None, True])
+def test_an_unknown_operation_is_refused(operation: Any) -> None:
+    with pytest.raises(raycons.BadArgument, match=r"an index of operations\(\), from 0 to"):
+        run("raft", str, 0.01).explain(operation)
+
+
+def test_files(tmp_path: Path) -> None:
+    explanation = slowest(run("raft", pause))
+    for name in ("a.html", "a.svg", "a.txt"):
+        explanation.save(tmp_path / name)
+        assert "is paused" in (tmp_path / name).read_text()
+    assert "light-dark" not in (tmp_path / "a.svg").read_text()
+    bars = ElementTree.parse(tmp_path / "a.svg").findall("{*}rect[@class='queue']")
+    assert max(float(bar.attrib["width"]) for bar in bars) > 400
+    with pytest.raises(raycons.BadArgument, match="must end in"):
+        explanation.save(tmp_path / "a.doc")
+
+
+# --- what only happens on Ray, with the records of a simulation -----------------------------------
+
+
+def totals(x: Experiment, recording: Recording) -> list[dict[str, float]]:
+    finder, found = PathFinder(recording, Conditions([], {})), []
+    for _, call in x._listed_calls(x._backend.now):
+        sums: dict[str, float] = {}
+        for part in finder.parts(call, call.end_s, "client"):
+            assert part.duration_ms > 0
+            sums[part.cause] = sums.get(part.cause, 0.0) + part.duration_ms
+        assert sum(sums.values()) == pytest.approx(1e3 * (call.end_s - call.start_s))
+        found.append(sums)
+    return found
+
+
+def test_wrong_clocks_move_no_time_to_other_causes() -> None:
+    x = run("raft", str, sync_ms=5, rtt_ms=2, clients=2, read_share=0.3)
+    recording = x._backend.recording()
+    expected = totals(x, recording)
+    recording.offsets_s = {1: 0.02, 2: -0.015, 3: 0.004}
+    assert totals(x, recording) == [pytest.approx(it, abs=1e-3) for it in expected]
+
+
+def test_what_a_member_has_not_reported_is_unknown() -> None:
+    x = run("raft", str, sync_ms=5)
+    recording = x._backend.recording()
+    for follower in x.followers:
+        del recording.chunks[int(follower[1:])]
+    for sums in totals(x, recording):
+        assert sums.keys() == {"network", "unknown"}
+        assert sums["unknown"] == pytest.approx(25, abs=2)
+
+
+def test_a_heartbeat_in_the_same_turn_is_not_the_cause() -> None:
+    client, leader, slow, fast = (
+        (recorder.BEGAN, 0, 0, 0.0),
+        (recorder.SENT, 0, 1, (1, "write request", 1)),
+        (recorder.RECEIVED, 22, 1, (2, "reply", 1)),
+        (recorder.ENDED, 22, 0, 0.0),
+    ), (
+        (recorder.RECEIVED, 1, -1, (1, "write request", 1)),
+        (recorder.TURN, 1, 0, None),
+        (recorder.SENT, 1, 3, (3, "append", None)),
+        (recorder.TIMER, 2, 0, None),
+        (recorder.TURN, 2, 0, None),
+        (recorder.SENT, 2, 2, (4, "ping", None)),
+        (recorder.RECEIVED, 21, 2, (5, "pong", None)),
+        (recorder.RECEIVED, 21, 3, (6, "ack", None)),
+        (recorder.TURN, 21, 0, None),
+        (recorder.SENT, 21, -1, (2, "reply", 1)),
+    ), (
+        (recorder.RECEIVED, 11, 1, (4, "ping", None)),
+        (recorder.SENT, 11, 1, (5, "pong", None)),
+    ), (
+        (recorder.RECEIVED, 11, 1, (3, "append", None)),
+        (recorder.SENT, 11, 1, (6, "ack", None)),
+    )  # fmt: skip
+    chunks = {
+        process: [
+            msgspec.msgpack.encode([it for a, ms, *rest in log for it in (a, ms / 1e3, *rest)])
+        ]
+        for process, log in {-1: client, 1: leader, 2: slow, 3: fast}.items()
+    }
+    finder = PathFinder(Recording(chunks), Conditions([], {}))
+    parts = finder.parts(Call(0, 0.0, "put", "key", end_s=0.022), 0.022, "client")
+    assert [part.description for part in parts[1:3]] == ["append, m1 to m3", "ack, m3 to m1"]
+
+
+def test_sampling_keeps_the_slowest(monkeypatch: pytest.MonkeyPatch) -> None:
+    now, chunks = [0.0], {}
+    x = run("raft", pause, 0.5, rtt_ms=1)
+    for process, whole in x._backend.recording().chunks.items():
+        log = CauseLog(lambda: now[0], lambda identity: identity)
+        items = [item for chunk in whole for item in msgspec.msgpack.decode(chunk)]
+        for place in range(0, len(items), recorder.FIELDS):
+            action, now[0], peer, subject = items[place : place + recorder.FIELDS]
+            is_message = action in (recorder.SENT, recorder.RECEIVED)
+            (log.message if is_message else log.add)(action, peer, subject)
+        chunks[process], now[0] = log.take(), 0.0
+    monkeypatch.setattr(sampling, "MAX_BYTES", 0)
+    monkeypatch.setattr(sampling, "SLOWEST", 2)  # one is the first write, before time 0
+    monkeypatch.setattr(sampling, "TYPICAL", 1)
+    sampler = sampling.Sampler()
+    for process, each in chunks.items():
+        sampler.add(process, [Chunk(*chunk) for chunk in each])
+    sampler.thin(x._backend.calls(x._backend.now), x._backend.now)
+    sampled, complete = totals(x, sampler.recording()), totals(x, x._backend.recording())
+    kept = [index for index, sums in enumerate(sampled) if "unknown" not in sums]
+    assert x.operations().latency_ms.idxmax() in kept
+    assert len(kept) < len(sampled) / 2
+    assert all(sampled[index] == pytest.approx(complete[index]) for index in kept)
+
+
+@pytest.mark.parametrize(
+    "protocol",
+    [
+        "raft",
+        NodeRaft,
+        *(pytest.param(it, marks=pytest.mark.long) for it in ("multipaxos", "caspaxos")),
+    ],
+)
+def test_ray_names_the_same_main_causes(ray_session: None, protocol: Any) -> None:
+    def slow_disks(x: Experiment) -> None:
+        x.slow_disk(x.members, ms=100)
+        x.run(0.6)
+        x.heal()
+
+    def slow_links(x: Experiment) -> None:
+        x.delay(x.leader, ms=50)
+        x.run(0.4)
+        x.heal()
+
+    def main_causes(backend: Any) -> list[str]:
+        timing = {"election_timeout_ms": 2000} if protocol in ("raft", "multipaxos") else {}
+        periods = []
+        with Experiment(protocol, backend=backend, rtt_ms=20, read_share=0, **timing) as x:
+            for fault in (slow_disks, slow_links, pause):
+                x.run(0.2)
+                start_s = x.now
+                fault(x)
+                periods.append((start_s, x.now))
+            x.run(0.2)
+        operations, table = x.operations(), x.breakdown()
+        assert np.allclose(table.sum(axis=1), operations.latency_ms, atol=1e-4)
+        assert table.unknown_ms.sum() < 0.05 * operations.latency_ms.sum()
+        operations, table = operations[is_slow := operations.latency_ms > 70], table[is_slow]
+        ends_s = operations.start_s + operations.latency_ms / 1e3
+        return [table[(ends_s > a) & (operations.start_s < b)].sum().idxmax() for a, b in periods]
+
+    assert main_causes("ray") == main_causes("simulated") == ["disk_ms", "network_ms", "queue_ms"]
