@@ -51,7 +51,7 @@ class Results:
 
         A setup is a combination without its `down` and `fault`. Workloads that differ, such as two
         values of `conflicts`, are ranked apart and follow each other. Setups within each other's
-        noise share a `rank`.
+        noise share a `rank`, and the one that is faster with nothing down comes first.
 
         The ranking goes by `worst_p99_ms`: the p99 of the `worst_location`, with the place
         `worst_down` lost. `new_leader` took over if that place had the leader. `intact_p99_ms` is

@@ -182,6 +182,14 @@ def test_setups_within_the_noise_tie(folder: Folder) -> None:
     assert "The best setup is A (tied with 1 other):" in folder.page
 
 
+def test_in_a_tie_the_setup_that_is_faster_with_nothing_down_comes_first(folder: Folder) -> None:
+    for name, intact_ms, worst_ms in ("A", 200, 298), ("B", 150, 299), ("C", 100, 300.5):
+        folder.add(name, [intact_ms] * 3)
+        folder.add(name, [worst_ms] * 3, down="ohio")
+    ranking = folder.results.ranking()
+    assert ranking.protocol.tolist() == ["B", "A", "C"] and {*ranking["rank"]} == {1}
+
+
 def test_the_worst_round_counts_if_chance_chose_the_new_leader(folder: Folder) -> None:
     folder.add("Raft", [100] * 3, [400] * 3, [100] * 3, down="ohio", new_leaders=[2, 3, 2])
     [row] = folder.results.ranking().itertuples()

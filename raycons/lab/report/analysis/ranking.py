@@ -228,16 +228,22 @@ def _lacks_cases(case: Case, unmeasured: Collection[str]) -> bool:
 def _ranked(setups: Sequence[Setup], measure: str) -> Iterator[Setup]:
     """Sort the setups. One that is within the noise of the best of a rank shares that rank."""
     sign = -1 if measure == THROUGHPUT else 1
-
-    def order(setup: Setup) -> tuple[bool, bool, float]:
-        return bool(setup.problem), not setup.worst, sign * setup.worst.value if setup.worst else 0
-
+    known = [(setup, setup.worst) for setup in setups if setup.worst]
+    known.sort(key=lambda it: sign * it[1].value)
+    ranked: list[Setup] = []
     rank, best = 0, None
-    for place, setup in enumerate(sorted(setups, key=order), 1):
-        if setup.problem or setup.worst is None:
-            yield setup
-            continue
-        own = setup.worst.rounds._replace(median=setup.worst.value)
+    for setup, worst in (it for it in known if not it[0].problem):
+        own = worst.rounds._replace(median=worst.value)
         if best is None or differ(best, own, is_simulated=setup.case.is_simulated):
-            rank, best = place, own
-        yield setup._replace(rank=rank)
+            rank, best = len(ranked) + 1, own
+        ranked.append(setup._replace(rank=rank))
+    if measure == P99:
+        ranked.sort(key=_order_in_tie)
+    yield from ranked
+    yield from (setup for setup, _ in known if setup.problem)
+    yield from (setup for setup in setups if not setup.worst)
+
+
+def _order_in_tie(setup: Setup) -> tuple[int | None, bool, float]:
+    """Setups often share their worst loss, but differ while nothing is down."""
+    return setup.rank, not setup.within_budget, setup.intact.value if setup.intact else 0
