@@ -39,6 +39,7 @@ OTHER_PAGES = {
     "docs/guides/archive.md": "tests/features/archive/test_programs.py",
     "docs/guides/slurm.md": "tests/docs/test_slurm_guide.py",
     "docs/guides/histories.md": "tests/verify/test_docs.py",
+    "docs/guides/choose-a-setup.md": "tests/lab/report/test_search.py",
     "docs/guides/compare-protocols.md": "tests/lab/grids/test_docs.py",
     "docs/guides/testing.md": "tests/features/api/test_pytest_plugin.py",
     "docs/guides/transactions.md": "tests/features/transactions/test_docs.py",

@@ -1,7 +1,6 @@
 """Turns one combination of a grid into a case of the suite."""
 
 import dataclasses
-import hashlib
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -17,7 +16,7 @@ from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.elections.cases import ElectionCase
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.loads.ycsb import OperationMix
-from raycons.lab.bench.suite.records import AUTO, PER_PROCESS, Case
+from raycons.lab.bench.suite.records import AUTO, PER_PROCESS, Case, case_digest
 from raycons.lab.bench.suite.setups import Setup
 from raycons.lab.bench.suite.statistics import MIN_SAMPLES
 from raycons.lab.chaos.kinds import unsupported_reason
@@ -202,7 +201,7 @@ def _case(combination: Combination, setup: Setup, weights: Mapping[int, float]) 
     budget = None if combination.rate == AUTO else parameters.pop("max_p99_ms", None)
     if combination.processes and combination.connections == 1:
         parameters["connections"] = PER_PROCESS
-    digest = hashlib.sha256(json.dumps(parameters, sort_keys=True).encode()).hexdigest()[:8]
+    digest = case_digest(parameters)
     roles = roles_text(parameters)
     size = f"roles-{roles}" if roles else f"{parameters['replicas']}-replicas"
     words = f"{parameters['protocol']:.40}-{size}-{parameters['clients']}-clients"
