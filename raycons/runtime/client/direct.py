@@ -16,18 +16,21 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from raycons.config import KIB
 from raycons.runtime.client.names import check_names
 from raycons.runtime.client.requests.calls import operation_bytes
 from raycons.runtime.client.requests.core import ClientCore
-from raycons.runtime.client.requests.direct_calls import DirectCommand, read_message, read_result
+from raycons.runtime.client.requests.direct_calls import (
+    MAX_BYTES,
+    DirectCommand,
+    DirectRead,
+    allows_direct_calls,
+)
 from raycons.runtime.client.requests.pending import COORDINATION_TYPES
 from raycons.runtime.client.requests.routing import NO_MEMBER
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.member.protocol import Answer, RefusalCode, Refused
 from raycons.runtime.state_machines.kv import commands
-from raycons.runtime.state_machines.kv.formats import ALL_OPERATIONS
 from raycons.runtime.transport.blocking_connection import BlockingConnection, BlockingDialer
 from raycons.runtime.transport.contract import ClientTransport, PeerId
 from raycons.runtime.transport.tasks import start_task
@@ -36,7 +39,6 @@ from raycons.runtime.transport.tasks import start_task
 # fewer. So only as many processes have one as the leader can keep busy.
 MIN_CALLS = 20
 WINDOW_S = 1.0
-MAX_BYTES = 64 * KIB  # of an operation: a larger one may wait for room in the socket
 
 UNANSWERED = object()  # the member may have begun a read, so the loop must count that attempt
 
@@ -103,7 +105,7 @@ class DirectConnection:
         except IndexError:
             return ()
         command.reply = connection.request(command.message(self._settings.machine), _REPLIES)
-        if command.decode_reply(self._core.seen):
+        if command.decode_reply(self._core.seen, command.sent_at):
             self._calls += 1
             idle.append((connection, command.member))
         return command.results
@@ -118,14 +120,14 @@ class DirectConnection:
             connection, member = idle.pop()
         except IndexError:
             return None
-        reply = connection.request(read_message(query, self._settings.machine), _REPLIES)
-        result = read_result(reply, self._core.seen, boottime())
-        if result is not None:
+        read = DirectRead((query,), self._core.seen.doubts, member, boottime())
+        reply = read.reply = connection.request(read.message(self._settings.machine), _REPLIES)
+        if read.decode_reply(self._core.seen, read.sent_at):
             self._calls += 1
             idle.append((connection, member))
-        elif type(reply) is not Refused or reply.code == RefusalCode.LEADERSHIP_LOST:
-            return UNANSWERED
-        return result
+            return read.results[0]
+        is_refused = type(reply) is Refused and reply.code != RefusalCode.LEADERSHIP_LOST
+        return None if is_refused else UNANSWERED
 
     # --- on the loop ------------------------------------------------------------------------------
 
@@ -138,9 +140,7 @@ class DirectConnection:
             self._calls, self._window_ends = 0, now + WINDOW_S
         self._calls += 1
         routing = self._core.routing
-        # Only the core handles groups without a leader, and logs of an old format.
-        is_plain = routing.term and (routing.version or 0) >= ALL_OPERATIONS
-        if self._calls >= MIN_CALLS and is_plain and routing.reachable_leader != NO_MEMBER:
+        if self._calls >= MIN_CALLS and allows_direct_calls(routing):
             self.member = routing.reachable_leader
             self._task = start_task(self._keep(self.member), "keep a direct connection")
 

@@ -2,6 +2,7 @@
 
 from raycons.consensus.raft.leader import Leader
 from raycons.runtime.client.requests import outcome
+from raycons.runtime.client.requests.fast_path import FastPath
 from raycons.runtime.client.requests.routing import Router
 from raycons.runtime.member.serving.applier import Applier
 from raycons.runtime.state_machines.sessions.records import Session
@@ -70,6 +71,12 @@ def answers_not_loaded(patch: Patch) -> None:
 def unknown_outcome_called_certain(patch: Patch) -> None:
     """The client reports a command as not executed though it may have been."""
     patch.attribute(outcome, "has_no_effect", lambda call: True)
+
+
+@mutant("a retry repeats the number of the first attempt")
+def fast_path_retried_under_a_new_number(patch: Patch) -> None:
+    """A command that leaves the client's fast path gets another number."""
+    patch.edit(FastPath.close, "self._settings, first.number)", "self._settings)")
 
 
 @mutant(

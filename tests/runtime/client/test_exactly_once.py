@@ -209,7 +209,7 @@ class Weather:
         def done(result: Any) -> None:
             self.driver.results[name] = result
 
-        if results := command.decode_reply(self.core.seen):
+        if results := command.decode_reply(self.core.seen, command.sent_at):
             done(*results)
         else:
             deadline = self.driver.now + self.random.choice([0.05, 2.0, 1000.0])
@@ -292,7 +292,8 @@ class Weather:
     def check_places(self) -> None:
         """Every operation that has not ended is in one queue or one call, and counted there."""
         pending_ops, outbox = self.core._pending_ops, self.core._outbox
-        places: Counter[int] = Counter()
+        alone = [*filter(None, [self.core._fast.pending])]
+        places = Counter(map(id, alone))
         for queue in (pending_ops.writes, *pending_ops.queries.values()):
             waiting = [pending for pending in queue.members if pending.done is not None]
             assert all(pending.call is None for pending in waiting)
@@ -309,7 +310,7 @@ class Weather:
         alive = [pending for pending in self.pending.values() if pending.done is not None]
         assert places == Counter(map(id, alive))
         assert self.core.in_flight == len(alive)
-        assert pending_ops.size_bytes == sum(pending.size_bytes for pending in alive)
+        assert pending_ops.size_bytes == sum(each.size_bytes for each in alive if each not in alone)
 
     def check_outcomes(self) -> None:
         """What was told agrees with what was done."""

@@ -12,7 +12,8 @@ query_retries       limits the attempts of a query that runs the user's code
 replies             handles the members' messages
 outcome             selects the error of a failed operation
 receivers           passes an outcome to its caller
-direct_calls        calls whose first attempt the calling thread sends
+direct_calls        first attempts that bypass the queues, for threads and the fast path
+fast_path           an operation that is alone in its client
 session             the numbers that deduplicate commands
 session_keeper      opens and renews the session
 discovery_schedule  decides when to look up the members' addresses

@@ -16,7 +16,7 @@ class InFlightAttempts:
         self._settings = settings
         self._calls: dict[RequestId, Call] = {}
         self.sent_at: dict[RequestId, float] = {}
-        self._next_request = 1
+        self.next_request = 1
         self._timeouts = DeadlineBuckets[Call](settings.deadline_grain_s)
         self.next_deadline = self._timeouts.next  # when the next attempt times out
         self.find = self._calls.get  # the call of an attempt; None if its answer no longer matters
@@ -25,8 +25,8 @@ class InFlightAttempts:
         """Start another attempt of `call`, which times out after `wait_s`; returns the message to
         send.
         """
-        request = self._next_request
-        self._next_request += 1
+        request = self.next_request
+        self.next_request += 1
         if call.attempts:
             call.bucket.pop(call, None)
         call.bucket = self._timeouts.add(call, now + wait_s)

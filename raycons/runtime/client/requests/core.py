@@ -28,7 +28,8 @@ The core builds its parts. An operation passes through them in this order:
         +--------------------- requeue (every attempt was refused) ----------------+
 
 `Router` and `ReadRouter` know which member to ask, `SessionKeeper` has the session, and
-`DiscoverySchedule` decides when to look for the members outside the group.
+`DiscoverySchedule` decides when to look for the members outside the group. An operation that is
+alone skips all of these (`FastPath`), so every event that uses them closes that path first.
 
 Exactly-once: operations become frames, and a frame becomes command number n of the session. Every
 retry repeats the number and the bytes, so the group can distinguish it from a new command.
@@ -64,6 +65,7 @@ from raycons.runtime.client.requests.calls import (
 )
 from raycons.runtime.client.requests.direct_calls import DirectCommand
 from raycons.runtime.client.requests.discovery_schedule import DiscoverySchedule
+from raycons.runtime.client.requests.fast_path import FastPath
 from raycons.runtime.client.requests.follower_reads import (
     ReadRouter,
     SessionReadBatch,
@@ -133,6 +135,7 @@ class ClientCore:
         self._prober = Prober(routing, attempts, outbox, random, on_move, home)
         self._searching = DiscoverySchedule(random, settings, now)
         self.seen = read_router.seen
+        self._fast = FastPath(pending_ops, attempts, outbox, routing, self.seen, settings, tell)
         self._settings = settings
         self._now = now
         self._tell = tell
@@ -144,7 +147,7 @@ class ClientCore:
     @property
     def in_flight(self) -> int:
         """The number of operations that have not ended."""
-        return self._pending_ops.operations
+        return self._pending_ops.operations + (self._fast.pending is not None)
 
     @property
     def session(self) -> Session | None:
@@ -160,24 +163,37 @@ class ClientCore:
             Overloaded: the client is at its limit; nothing was sent.
             Closed: the client was closed.
         """
-        return self._admit(operation, deadline, done, self._pending_ops.queue_of[type(operation)])
+        queue, fast = self._pending_ops.queue_of[type(operation)], self._fast
+        if fast.is_open:
+            if (pending := fast.admit(operation, deadline, done, queue)) is not None:
+                return pending
+            fast.close()
+        return self._admit(operation, deadline, done, queue)
 
     def read(
         self, query: commands.Range, level: ReadLevel | StalenessBound, deadline: float, done: Done
     ) -> PendingOperation:
         """Read, with as many attempts as necessary; raises the same as `submit`."""
-        return self._admit(query, deadline, done, self._pending_ops.queries[level])
+        queue, fast = self._pending_ops.queries[level], self._fast
+        if fast.is_open:
+            is_for_leader = queue is self._pending_ops.linearizable
+            if is_for_leader and (pending := fast.admit(query, deadline, done, queue)) is not None:
+                return pending
+            fast.close()
+        return self._admit(query, deadline, done, queue)
 
     def ask(
         self, question: Question | AwaitCondition, deadline: float, done: Done
     ) -> PendingOperation:
         """Ask a question that a member answers when there is news; raises the same as `submit`."""
+        self._fast.close()
         return self._admit(question, deadline, done, self._pending_ops.questions)
 
     def adopt(
         self, command: DirectCommand, deadline: float, dones: Sequence[Done], now: float
     ) -> list[PendingOperation]:
         """Go on with a command whose first attempt a thread has sent; raises as `submit`."""
+        self._fast.close()
         member = command.member
         adopted: list[PendingOperation] = []
         try:
@@ -201,6 +217,7 @@ class ClientCore:
 
     def report_held_leases(self, data: bytes) -> None:
         """Report what this client holds to all members, now and when they connect."""
+        self._fast.close()
         self._holds = data
         for member in self.routing.connected:
             self._outbox.report(member, HeldLeases(self._settings.machine, data))
@@ -217,6 +234,7 @@ class ClientCore:
 
         Raises the same as `submit`.
         """
+        self._fast.close()
         pending = self._admit(action, deadline, done, None)
         self._outbox.wait(MembershipCall(pending, action, based_on, self._settings))
         return pending
@@ -229,12 +247,14 @@ class ClientCore:
         done: Done,
     ) -> PendingOperation:
         """Ask `member` (None: the leader; 0: any) for its status; raises the same as `submit`."""
+        self._fast.close()
         pending = self._admit(asked, deadline, done, None)
         self._outbox.wait(StatusCall(pending, member, asked, self._settings))
         return pending
 
     def cancel(self, pending: PendingOperation) -> None:
         """Stop waiting for an operation, which may still take effect; `tell` is not called."""
+        self._fast.close()
         if not (outcome.has_no_effect(pending.call) or _is_read_only(pending)):
             self.seen.doubts += 1
         self._remove(pending)
@@ -244,6 +264,7 @@ class ClientCore:
     def update_addresses(self, addresses: Mapping[PeerId, Address], now: float) -> None:
         """Set the members' addresses, found at the start or by a search."""
         self._now = now
+        self._fast.close()
         self.routing.update_addresses(addresses)
         self._outbox.update_addresses(self.routing.addresses)
 
@@ -270,6 +291,7 @@ class ClientCore:
     def connected(self, member: PeerId, now: float) -> None:
         """A connection to `member` is open."""
         self._now = now
+        self._fast.close()
         self.absence = ""
         self.routing.connect(member)
         self._prober.connected(member)
@@ -279,6 +301,7 @@ class ClientCore:
     def lost(self, member: PeerId, now: float) -> None:
         """The connection to `member` ended, so the attempts sent over it will get no answer."""
         self._now = now
+        self._fast.close()
         self.routing.disconnect(member)
         for call in self._attempts.lost(member):
             self._replies.retry(call, now)
@@ -286,6 +309,10 @@ class ClientCore:
     def received(self, member: PeerId, message: Any, now: float) -> None:
         """Handle a message from `member`; answers to finished calls are ignored."""
         self._now = now
+        if (fast := self._fast).is_open:
+            if type(message) is Answer and fast.answered(member, message, now):
+                return
+            fast.close()
         self.routing.note_message(member, now)
         if type(message) is Answer:  # faster than `match`
             self._replies.answered(member, message, now)
@@ -308,6 +335,7 @@ class ClientCore:
     def tick(self, now: float) -> None:
         """Handle the deadlines that have passed."""
         self._now = now
+        self._fast.close()
         # Decide all errors first, because a cancellation can take the others out of their frame.
         late = [
             (pending, self._timeout_error(pending)) for pending in self._pending_ops.expired(now)
@@ -331,6 +359,8 @@ class ClientCore:
 
     def next_deadline(self) -> float:
         """When to call `tick` if no event comes first; infinity: never."""
+        if self._fast.is_open:
+            return min(self._fast.next_deadline(), self._registration.renewal_due)
         due = min(
             self._pending_ops.next_deadline(),
             self._attempts.next_deadline(),
@@ -349,6 +379,10 @@ class ClientCore:
     def end_of_turn(self, now: float) -> list[Output]:
         """Send everything that can leave now; returns the effects to carry out, in order."""
         self._now = now
+        if (fast := self._fast).is_open:
+            if (outputs := fast.send(now)) is not None:
+                return outputs
+            fast.close()
         routing, searching = self.routing, self._searching
         if not routing.term and self._pending_ops.operations:
             self._prober.end_of_turn(now)
@@ -358,6 +392,9 @@ class ClientCore:
             if self._pending_ops.operations and now >= searching.due(routing):
                 searching.note_started(now)
                 self._outbox.start_discovery()
+        if not self._pending_ops.operations and self._replies.last_refusal is None:
+            if self._admit is not _reject:
+                fast.open(self._registration.session, now)
         return self._outbox.drain()
 
     def send_frame(self, pending: PendingOperation, now: float) -> list[Output]:
@@ -370,6 +407,7 @@ class ClientCore:
     def close(self, now: float) -> list[Output]:
         """End every operation and the session; later calls raise Closed."""
         self._now = now
+        self._fast.close()
         self._admit = _reject
         for pending in self._pending_ops.take_all() + self._outbox.take_all():
             error = outcome.closed_error(pending.call, _is_read_only(pending))

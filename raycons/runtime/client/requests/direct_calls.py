@@ -1,8 +1,9 @@
-"""Calls whose first attempt a thread sends by itself, beside the core (see `client.direct`).
+"""Calls whose first attempt bypasses the core's queues.
 
-A thread handles only a successful answer. After any other outcome it passes the command to
-`ClientCore.adopt`, which retries it under the same number. The core counts the thread's attempt
-with its own, so an error reports "not applied" only if none of them can have had an effect.
+A thread sends them on its own connection (`client.direct`), and the core on its `fast_path`. Both
+handle only a successful answer. After any other outcome the core adopts the command, and retries it
+under the same number. It counts the first attempt with its own, so an error reports "not applied"
+only if none of them can have had an effect.
 
 Rules of this file
 - A thread can be interrupted after any call, and runs beside the core's thread. So each change of
@@ -13,7 +14,9 @@ from typing import Any
 
 import msgspec
 
-from raycons.runtime.client.requests.follower_reads import ReadWatermark
+from raycons.config import KIB
+from raycons.runtime.client.requests.follower_reads import ReadWatermark, newest_revision
+from raycons.runtime.client.requests.routing import NO_MEMBER, Router
 from raycons.runtime.client.requests.session import Session
 from raycons.runtime.member.disk_space import frees_space
 from raycons.runtime.member.protocol import Answer, Read, ReadLevel, Refused, Submit
@@ -21,11 +24,19 @@ from raycons.runtime.state_machines.kv import commands, formats
 from raycons.runtime.state_machines.sessions import Execute, Executed, SessionAnswer
 from raycons.runtime.transport.contract import PeerId
 
-REQUEST = 1  # a connection has one request at a time, and ends if that gets no answer
+REQUEST = 1  # a thread's connection has one request at a time, and ends if that gets no answer
+MAX_BYTES = 64 * KIB  # of an operation: a larger one may wait for room in the socket
 
+_LINEARIZABLE = ReadLevel.LINEARIZABLE  # an attribute of an enum is slow to look up
 _encode = msgspec.msgpack.Encoder().encode
 _decode_answer = msgspec.msgpack.Decoder(SessionAnswer).decode
 _decode_results = msgspec.msgpack.Decoder(formats.AnyResults).decode
+
+
+def allows_direct_calls(routing: Router) -> bool:
+    """Only the core's queues handle groups without a leader, and logs of an old format."""
+    is_plain = routing.term and (routing.version or 0) >= formats.ALL_OPERATIONS
+    return bool(is_plain) and routing.reachable_leader != NO_MEMBER
 
 
 class DirectCommand(msgspec.Struct, eq=False):
@@ -43,7 +54,7 @@ class DirectCommand(msgspec.Struct, eq=False):
     reply: Answer | Refused | None = None  # None: the attempt may have had an effect
     results: tuple[Any, ...] = ()  # of a plain answer; they may be `Failed`
 
-    def message(self, machine: int) -> Submit:
+    def message(self, machine: int, request: int = REQUEST) -> Submit:
         """The first attempt, under a new number."""
         operations, session = self.operations, self.session
         self.number = session.take_number(self)
@@ -51,9 +62,9 @@ class DirectCommand(msgspec.Struct, eq=False):
         payload = _encode(Execute(session.id, self.number, session.acknowledged, body))
         first = operations[0]  # claims, which alone come in pairs, free no space
         is_freeing = type(first) is not commands.Put and frees_space(first)
-        return Submit(REQUEST, machine, payload, (0,) if is_freeing else ())
+        return Submit(request, machine, payload, (0,) if is_freeing else ())
 
-    def decode_reply(self, seen: ReadWatermark) -> tuple[Any, ...]:
+    def decode_reply(self, seen: ReadWatermark, now: float) -> tuple[Any, ...]:
         """Set `results`, and return them; without any, the core must adopt the command."""
         if type(self.reply) is not Answer:
             return ()
@@ -61,13 +72,46 @@ class DirectCommand(msgspec.Struct, eq=False):
             answer = _decode_answer(self.reply.body)
             if type(answer) is not Executed:
                 return ()
-            self.results = _results(answer.body, len(self.operations), seen, self.sent_at)
+            results = _decode_results(answer.body)
         except msgspec.DecodeError:
             return ()
-        if self.results:
+        if len(results) == len(self.operations):
+            seen.observe_results(results, now)
+            self.results = results
             self.session.open.pop(self, None)
-            self.session.refreshed(self.sent_at)
+            self.session.refreshed(now)
         return self.results
+
+
+class DirectRead(msgspec.Struct, eq=False):
+    """A linearizable read; the other fields are those of `DirectCommand`."""
+
+    operations: tuple[Any]
+    doubts: int  # writes with an unknown outcome that had ended before (`ReadWatermark`)
+    member: PeerId
+    sent_at: float
+    reply: Answer | Refused | None = None
+    results: tuple[Any, ...] = ()
+
+    def message(self, machine: int, request: int = REQUEST) -> Read:
+        """The first attempt."""
+        return Read(request, machine, _LINEARIZABLE, _encode(self.operations))
+
+    def decode_reply(self, seen: ReadWatermark, now: float) -> tuple[Any, ...]:
+        """Set `results`, and return them; without any, the core must read again."""
+        try:
+            results = _decode_results(self.reply.body) if type(self.reply) is Answer else ()
+        except msgspec.DecodeError:
+            return ()
+        if len(results) == 1:
+            seen.observe_revision(newest_revision(results), now)
+            if self.doubts > seen.resolved:
+                seen.resolved = self.doubts
+            self.results = results
+        return self.results
+
+
+DirectCall = DirectCommand | DirectRead
 
 
 def finish_overdue(session: Session, sent_before: float) -> None:
@@ -78,27 +122,3 @@ def finish_overdue(session: Session, sent_before: float) -> None:
     for command in [*session.open]:
         if type(command) is DirectCommand and command.sent_at < sent_before:
             session.finish(command)
-
-
-def read_message(query: commands.Range, machine: int) -> Read:
-    """The first attempt of a linearizable read."""
-    return Read(REQUEST, machine, ReadLevel.LINEARIZABLE, _encode((query,)))
-
-
-def read_result(reply: Answer | Refused | None, seen: ReadWatermark, now: float) -> Any:
-    """The result of a read, which may be a `Failed`; None: read again through the core."""
-    try:
-        results = _results(reply.body, 1, seen, now) if type(reply) is Answer else ()
-    except msgspec.DecodeError:
-        return None
-    return results[0] if results else None
-
-
-def _results(
-    body: bytes | msgspec.Raw, count: int, seen: ReadWatermark, now: float
-) -> tuple[Any, ...]:
-    results = _decode_results(body)
-    if len(results) != count:
-        return ()
-    seen.observe_results(results, now)
-    return (*results,)

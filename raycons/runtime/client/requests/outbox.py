@@ -77,6 +77,11 @@ class Outbox:
         self._outputs: list[Output] = []
         self.spacing = FrameSpacing()
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether no call waits for an attempt."""
+        return not (self._for_leader or self._for_others)
+
     # --- queueing ---------------------------------------------------------------------------------
 
     def wait(self, call: Call) -> None:
@@ -161,6 +166,14 @@ class Outbox:
         if self._routing.reachable_leader != NO_MEMBER:
             self._transmit(ending, self._routing.reachable_leader, now, ending.wait_s)
             self._attempts.remove(ending)
+
+    def note_sent(self, call: Call, sent_at: float) -> None:
+        """The fast path has sent the first attempt of `call`, and nothing has happened since."""
+        if type(call) is CommandBatch:
+            self.spacing.emptied_at = sent_at
+        self.wait(call)
+        self._transmit_waiting(self._routing.choose_leader(sent_at), sent_at)
+        self._outputs.pop()
 
     def drain(self) -> list[Output]:
         """Remove and return the effects since the last call."""

@@ -31,7 +31,7 @@ from raycons.runtime.state_machines.kv.objects import ObjectOperation
 Callback = Callable[[Done, Any], None]
 
 WORTH_HALVING = 64  # operations in flight; with fewer, a second message costs as much as it saves
-_NO_GROUP = DeadlineGroup(math.nan)  # no operation joins it, because no deadline equals NaN
+NO_GROUP = DeadlineGroup(math.nan)  # no operation joins it, because no deadline equals NaN
 
 # Groups accept these only if all members can decode them: see `Outbox._form_coordination`.
 COORDINATION_TYPES = frozenset(get_args(Coordination))
@@ -77,7 +77,12 @@ class PendingOperations:
         self._tell = tell
         self._deadlines = DeadlineBuckets[DeadlineGroup](settings.deadline_grain_s)
         self.next_deadline = self._deadlines.next  # the earliest one of an operation
-        self._deadline_group = _NO_GROUP  # of the operation that was admitted last
+        self._deadline_group = NO_GROUP  # of the operation that was admitted last
+
+    @property
+    def had_many(self) -> bool:
+        """Whether many operations were in flight in one of the last turns."""
+        return self._most >= WORTH_HALVING
 
     def admit(
         self, operation: Asked, deadline: float, done: Done, queue: OperationQueue | None
@@ -104,6 +109,13 @@ class PendingOperations:
         if queue is not None:
             queue.members.append(pending)
         return pending
+
+    def adopt(self, pending: PendingOperation, deadline: float, queue: OperationQueue) -> None:
+        """Admit the operation of the fast path, whose caller holds `pending`; don't queue it."""
+        assert pending.operation is not None
+        group = self.admit(pending.operation, deadline, pending.done, None).deadline_group
+        group.members[-1] = pending
+        pending.deadline_group, pending.queue = group, queue
 
     def extend_limits(self, operations: int, size_bytes: int) -> None:
         """Admit so much more; negative numbers undo that."""
@@ -205,7 +217,7 @@ class PendingOperations:
         """The operations whose deadline has passed."""
         deadline_groups = self._deadlines.expired(now)
         if deadline_groups:
-            self._deadline_group = _NO_GROUP  # no operation may join an expired deadline group
+            self._deadline_group = NO_GROUP  # no operation may join an expired deadline group
         return [
             pending
             for deadline_group in deadline_groups
@@ -256,7 +268,7 @@ class PendingOperations:
         deadline_group.bucket.pop(deadline_group, None)
         deadline_group.members.clear()
         if deadline_group is self._deadline_group:
-            self._deadline_group = _NO_GROUP
+            self._deadline_group = NO_GROUP
 
     def _overloaded_error(self, size_bytes: int) -> errors.Overloaded:
         if self.operations >= self._max_operations:
