@@ -22,7 +22,6 @@ def driver() -> Driver:
     """Its next operation takes the fast path."""
     driver = Driver()
     driver.open()
-    driver.turn()
     return driver
 
 

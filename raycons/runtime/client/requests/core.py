@@ -316,6 +316,8 @@ class ClientCore:
         self.routing.note_message(member, now)
         if type(message) is Answer:  # faster than `match`
             self._replies.answered(member, message, now)
+            if not self._pending_ops.operations:  # its caller may ask again in this turn
+                self._open_fast_path(now)
             return
         match message:
             case Refused():
@@ -392,10 +394,10 @@ class ClientCore:
             if self._pending_ops.operations and now >= searching.due(routing):
                 searching.note_started(now)
                 self._outbox.start_discovery()
-        if not self._pending_ops.operations and self._replies.last_refusal is None:
-            if self._admit is not _reject:
-                fast.open(self._registration.session, now)
-        return self._outbox.drain()
+        outputs = self._outbox.drain()
+        if not self._pending_ops.operations:
+            self._open_fast_path(now)
+        return outputs
 
     def send_frame(self, pending: PendingOperation, now: float) -> list[Output]:
         """Send one frame from the queue of `pending`; the rest waits for the end of the turn."""
@@ -417,6 +419,10 @@ class ClientCore:
         if session is not None:
             self._outbox.send_close_session(CloseSessionCall(session, self._settings), now)
         return self._outbox.drain()
+
+    def _open_fast_path(self, now: float) -> None:
+        if self._replies.last_refusal is None and self._admit is not _reject:
+            self._fast.open(self._registration.session, now)
 
     def _remove(self, pending: PendingOperation) -> Done:
         """End an operation without a result; returns its `done`, or None if it has ended before."""

@@ -79,8 +79,8 @@ class Outbox:
 
     @property
     def is_empty(self) -> bool:
-        """Whether no call waits for an attempt."""
-        return not (self._for_leader or self._for_others)
+        """Whether no call waits for an attempt, and no effect for the end of the turn."""
+        return not (self._for_leader or self._for_others or self._outputs)
 
     # --- queueing ---------------------------------------------------------------------------------
 
