@@ -22,9 +22,9 @@ def retries_done_again(patch: Patch) -> None:
 def only_the_highest_number_remembered(patch: Patch) -> None:
     """The table keeps only the newest answer, though earlier commands may be retried."""
     patch.edit(
-        Session._hold,
-        "self._held[number] = answer_bytes + _ANSWER_OVERHEAD_BYTES",
-        "self._held = {number: answer_bytes + _ANSWER_OVERHEAD_BYTES}",
+        Session.cache_answer,
+        "self.held_bytes += size_bytes",
+        "self._held = {number: size_bytes}; self.held_bytes += size_bytes",
     )
 
 
@@ -64,7 +64,7 @@ def session_expired_by_the_local_clock(patch: Patch) -> None:
 @mutant("answers must survive a restart")
 def answers_not_loaded(patch: Patch) -> None:
     """A restart loads the sessions, but not their answers."""
-    patch.edit(Session._restore, "self._hold(number, len(stored) - _ANSWER_HEADER.size)", "pass")
+    patch.edit(Session._restore, "self.held_bytes += self._held[number]", "del self._held[number]")
 
 
 @mutant("redisraft 2020: a failure reported as certain took effect")

@@ -14,7 +14,6 @@ If a write fails, the earlier writes of the same turn stay.
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from random import Random
-from typing import NamedTuple
 
 import msgspec
 
@@ -346,7 +345,7 @@ def _ignore(error: StoreError) -> None:
     """Ignore the failure: no process uses this disk yet."""
 
 
-class WrittenBatch(NamedTuple):
+class WrittenBatch(msgspec.Struct, frozen=True):
     """A batch in the log, and the number of durable batches when it was written."""
 
     batch: Batch

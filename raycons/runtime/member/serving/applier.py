@@ -32,6 +32,7 @@ BACKLOG_BYTES = 16 * 1024 * 1024  # of waiting entries; a follower with more app
 LONG_BYTES = 2048  # a command of this size, about 30 small puts, is answered before it is applied
 PREPARED_BYTES = 1024 * 1024  # a command of this size has turns of its own before that
 MACHINE = 0  # the number of the only state machine in a group
+_COMMAND = EntryKind.COMMAND  # an attribute of an enum is slow to look up
 
 
 class UnreadableEntry(Exception):
@@ -122,7 +123,7 @@ class Applier:
             self._ports.flush()
         else:
             self._ports.flush_and_yield()  # no client waits here, and the leader may need this core
-        if self._spent_turn_preparing(committed[0]):
+        if len(committed[0].data) >= PREPARED_BYTES and self._spent_turn_preparing(committed[0]):
             self.apply_at = 0.0
             return
         entries = size_bytes = 0
@@ -163,8 +164,7 @@ class Applier:
     def _spent_turn_preparing(self, entry: Entry) -> bool:
         """Whether this turn was used to prepare a very long command."""
         return (
-            len(entry.data) >= PREPARED_BYTES
-            and entry.kind == EntryKind.COMMAND
+            entry.kind == EntryKind.COMMAND
             and entry.machine == MACHINE
             and entry.version <= self._version
             and self._machine.prepare(command_of(entry))
@@ -196,7 +196,7 @@ class Applier:
             pass
 
     def _apply_entry(self, entry: Entry) -> None:
-        if entry.kind == EntryKind.COMMAND:
+        if entry.kind == _COMMAND:
             if entry.machine != MACHINE or entry.version > self._version:
                 raise UnreadableEntry(entry, self._version)
             command = command_of(entry)

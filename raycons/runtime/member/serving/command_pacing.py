@@ -143,7 +143,8 @@ class CommandPacer:
             if now >= self._all_puts_until:
                 return False
         room_bytes = len(message.payload) + HEAVY_BYTES
-        compared = ChainMap({}, self._compared)  # only `_release` counts a key, and so may add it
+        # Only `_release` counts a key, and so may add it.
+        compared = ChainMap({}, self._compared) if self._compared else {}
         for operation in operations:
             room_bytes -= touched_bytes(self._state, operation, room_bytes, compared)
             if room_bytes <= 0:

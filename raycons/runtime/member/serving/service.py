@@ -336,9 +336,11 @@ class ClientService:
             self._requests.prepare_reads(self._state.applied[0], query)
 
     def _submit(self, client: ClientId, message: Submit, now: float) -> None:
-        if not self._fits(client, message):
-            return
-        if not self.takes_commands():
+        if message.machine != MACHINE:
+            self._refuse_machine(client, message)
+        elif len(message.payload) > self._max_command_bytes:
+            self._refuse_size(client, message)
+        elif not self.takes_commands():
             self._admit(client, message, now)
         elif not self._has_resumed and (self._is_resuming() or self._is_replaying()):
             self._requests.refuse(client, message.request, RefusalCode.UNAVAILABLE, 0, RESUMING)
@@ -414,20 +416,11 @@ class ClientService:
             for client, message in arrivals:
                 self._refuse(client, message.request, outcome)
 
-    def _fits(self, client: ClientId, message: Submit) -> bool:
-        """Whether the log can accept the command; otherwise refuse it.
-
-        A command that is too large to be sent to a follower would block the log for good.
-        """
+    def _refuse_size(self, client: ClientId, message: Submit) -> None:
+        """A command that is too large to be sent to a follower would block the log for good."""
         size_bytes, bound = len(message.payload), self._max_command_bytes
-        if message.machine != MACHINE:
-            self._refuse_machine(client, message)
-        elif size_bytes > bound:
-            text = f"the command has {size_bytes} bytes; at most {bound} are allowed: split it"
-            self._requests.refuse(client, message.request, RefusalCode.INVALID, 0, text)
-        else:
-            return True
-        return False
+        text = f"the command has {size_bytes} bytes; at most {bound} are allowed: split it"
+        self._requests.refuse(client, message.request, RefusalCode.INVALID, 0, text)
 
     def _await_entry(self, arrivals: Sequence[Arrival], entry: EntryId) -> None:
         """Let the clients wait until their entry is applied."""

@@ -23,6 +23,7 @@ from raycons.consensus.quorum import Index, ReplicaId
 from raycons.errors import StoreCorrupt
 from raycons.runtime.store.contract import PUT, Batch, Space, Store, prefix_end
 
+_LOG = Space.LOG  # an attribute of an enum is slow to look up
 _encode = msgspec.msgpack.Encoder().encode
 _decode_entry = msgspec.msgpack.Decoder(Entry).decode
 _decode_proposal = msgspec.msgpack.Decoder(Proposal).decode
@@ -146,7 +147,7 @@ def put_entries(batch: Batch, keys: GroupKeys, entries: Sequence[Entry]) -> int:
     for entry in entries:
         data = _encode(entry)
         size += len(data)
-        operations.append((PUT, Space.LOG, keys.entry(entry.index), data))
+        operations.append((PUT, _LOG, keys.entry(entry.index), data))
     return size
 
 
@@ -157,7 +158,7 @@ def put_proposals(batch: Batch, keys: GroupKeys, accepted: Sequence[Proposal]) -
     for proposal in accepted:
         data = _encode(proposal)
         size += len(data)
-        operations.append((PUT, Space.LOG, keys.entry(proposal.entry.index), data))
+        operations.append((PUT, _LOG, keys.entry(proposal.entry.index), data))
     return size
 
 

@@ -238,10 +238,9 @@ class WriteBehindState:
     def end_entry(self, index: int, term: int, time_us: int = 0) -> None:
         """Mark the end of the changes of entry `index`, with its term and replicated time."""
         self._applied, self._time_us = (index, term), time_us
-        if (
-            len(self._current) + len(self._history) >= self._chunk_operations
-            or self._open_bytes >= self._chunk_bytes
-        ):
+        # Retracted keys only take memory, because the store never gets them.
+        operations = len(self._current) + len(self._history) - len(self._open.retracted) * 3 // 4
+        if operations >= self._chunk_operations or self._open_bytes >= self._chunk_bytes:
             self._seal()
 
     @property

@@ -63,7 +63,7 @@ class CommandDecoder:
         return validate_txn(self._settings, txn)
 
     def _decode(self, command: Command) -> AnyOperations:
-        decoder = self._operations[min(command.version, VERSION)]
+        decoder = self._operations.get(command.version) or self._operations[VERSION]
         try:
             return decoder.decode(command.data)[:MAX_PER_STEP]
         except RecursionError:  # the session table has checked the depth, so the stack is small

@@ -399,6 +399,8 @@ class KeyValueMachine:
         return results
 
     def _apply_operation(self, operation: AnyOperation, id: int, time_us: int) -> AnyResult:
+        if type(operation) is CompareAndSwap:  # faster than `match`
+            return self._writes.swap(operation)
         if type(operation) in _QUEUE_OPERATIONS:
             return self._queue_operations.apply(cast(QueueOperation, operation), id, time_us)
         match operation:
@@ -408,7 +410,7 @@ class KeyValueMachine:
                 return self._claiming.claim(operation, id, time_us)
             case Release():
                 return self._claiming.release(operation, time_us)
-            case Append() | CompareAndSwap() | Increment():
+            case Append() | Increment():
                 return self._writes.change(operation)
             case Delete():
                 return self._writes.delete(operation)

@@ -20,6 +20,7 @@ from raycons.runtime.state_machines.kv.coordination import (
 )
 from raycons.runtime.state_machines.kv.leases import LeaseTable
 from raycons.runtime.state_machines.kv.mvcc.versions import MvccStore
+from raycons.runtime.state_machines.kv.records import HEADER_BYTES
 from raycons.runtime.state_machines.kv.settings import (
     KeyValueSettings,
     appended_value,
@@ -88,7 +89,7 @@ class WriteOperations:
             case Append():
                 return self._append(asked)
             case CompareAndSwap():
-                return self._swap(asked)
+                return self.swap(asked)
 
     def _append(self, asked: Append) -> PutDone | Failed:
         pair = self._versions.get(asked.key)
@@ -125,12 +126,15 @@ class WriteOperations:
         versions.revision = done.revision
         return done
 
-    def _swap(self, asked: CompareAndSwap) -> SwapDone | Failed:
+    def swap(self, asked: CompareAndSwap) -> SwapDone | Failed:
+        """Set a key if it has the expected value."""
         refused = validate_pair(self._settings, asked.key, asked.value)
         if refused is not None:
             return refused
-        pair = self._versions.get(asked.key)
-        if asked.expect != (None if pair is None else pair.value):
-            return SwapDone(self._versions.revision, False)
-        self.put(asked.key, asked.value)
-        return SwapDone(self._versions.revision, True)
+        versions = self._versions
+        record = versions.record(asked.key)
+        if asked.expect != (None if record is None else record[HEADER_BYTES:]):
+            return SwapDone(versions.revision, False)
+        versions.revision += 1
+        versions.put(asked.key, asked.value, versions.revision)
+        return SwapDone(versions.revision, True)

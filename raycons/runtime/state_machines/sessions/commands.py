@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-EXECUTE_TAG = 2
+EXECUTE_TAG = EXECUTED_TAG = 2
 SHARED_FORMAT = 6  # the first format of entries with `ExecuteAll`
 
 
@@ -121,7 +121,7 @@ class SessionOpened(_Wire, tag=1, frozen=True):
     ttl_s: float
 
 
-class Executed(_Wire, tag=2, frozen=True):
+class Executed(_Wire, tag=EXECUTED_TAG, frozen=True):
     """The inner machine's answer; the same bytes for every retry."""
 
     body: msgspec.Raw

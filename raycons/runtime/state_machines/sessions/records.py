@@ -95,7 +95,8 @@ class Session:
             _ANSWER_KEY.pack(_ANSWER, self.id, number),
             _ANSWER_HEADER.pack(self.mark, self.active_us) + answer,
         )
-        self._hold(number, len(answer))
+        self._held[number] = size_bytes = len(answer) + _ANSWER_OVERHEAD_BYTES
+        self.held_bytes += size_bytes
 
     def cached_answer(self, number: int) -> bytes | None:
         """The stored answer to `number`, if there is one."""
@@ -111,15 +112,12 @@ class Session:
             self._state.delete(_CURRENT, _ANSWER_KEY.pack(_ANSWER, self.id, number))
         self._state.delete(_CURRENT, _SESSION_KEY.pack(_SESSION, self.id))
 
-    def _hold(self, number: int, answer_bytes: int) -> None:
-        self._held[number] = answer_bytes + _ANSWER_OVERHEAD_BYTES
-        self.held_bytes += answer_bytes + _ANSWER_OVERHEAD_BYTES
-
     def _restore(self, number: int, stored: bytes) -> None:
         mark, active_us = _ANSWER_HEADER.unpack_from(stored)
         self.mark = max(self.mark, mark)
         self.active_us = max(self.active_us, active_us)
-        self._hold(number, len(stored) - _ANSWER_HEADER.size)
+        self._held[number] = len(stored) - _ANSWER_HEADER.size + _ANSWER_OVERHEAD_BYTES
+        self.held_bytes += self._held[number]
 
 
 def is_session_key(key: bytes) -> bool:

@@ -32,6 +32,7 @@ from raycons.runtime.state_machines.contract import (
     UserCode,
 )
 from raycons.runtime.state_machines.sessions.commands import (
+    EXECUTED_TAG,
     SHARED_FORMAT,
     AlreadyAcknowledged,
     CloseSession,
@@ -57,6 +58,7 @@ from raycons.util.nesting import bounded_decoder
 
 _NONCE_BYTES = 16
 _NEVER_US = 2**63
+_ENTRY_FULL = SessionTableFull("the commands before it have filled its entry")
 
 
 class SessionTable:
@@ -206,7 +208,7 @@ class SessionTable:
             return InvalidCommand(f"commands share no entry in format {command.version}")
         if len({do.session for do in shared}) < len(shared):
             return InvalidCommand("a shared entry has one command of a session at most")
-        encode = self._encoder.encode
+        encode, sessions = self._encoder.encode, self._sessions
         known: list[bytes | None] = []
         operations: list[msgspec.Raw] = []
         for do in shared:
@@ -221,18 +223,14 @@ class SessionTable:
         for do, answer in zip(shared, known, strict=True):
             if answer is None:
                 start, end = end, end + len(do.operations)
-                answer = self._finish_shared(do, results[start:end])
+                if own := results[start:end]:
+                    answer = encode((EXECUTED_TAG, own))
+                    sessions[do.session].cache_answer(do.number, answer)
+                else:  # the inner machine stopped before this command, at a limit of its work
+                    sessions[do.session].save()
+                    answer = encode(_ENTRY_FULL)
             answers.append(answer)
         return ExecutedAll(answers)
-
-    def _finish_shared(self, do: SharedExecute, results: list[msgspec.Raw]) -> bytes:
-        session, encode = self._sessions[do.session], self._encoder.encode
-        if not results:  # the inner machine stopped before this command, at a limit of its work
-            session.save()
-            return encode(SessionTableFull("the commands before it have filled its entry"))
-        answer = encode(Executed(msgspec.Raw(encode(results))))
-        session.cache_answer(do.number, answer)
-        return answer
 
     def _admit(self, do: Execute | SharedExecute, command: Command) -> bytes | None:
         """The answer to a retry, or a refusal; None: execute the command, and cache its answer."""

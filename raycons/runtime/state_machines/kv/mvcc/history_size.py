@@ -15,6 +15,7 @@ import msgspec
 from raycons.runtime.state_machines.contract import State, Table
 from raycons.runtime.state_machines.kv.keys import SIZES
 
+_HISTORY = Table.HISTORY  # an attribute of an enum is slow to look up
 _LAST = itemgetter(0)
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[tuple[int, int]]).decode
@@ -50,9 +51,10 @@ class HistorySize:
             return
         for until, size_bytes in added.items():
             self._count(until, size_bytes)
-        del buckets[: bisect_right(buckets, compacted, key=_LAST)]
+        if buckets[0][0] <= compacted:
+            del buckets[: bisect_right(buckets, compacted, key=_LAST)]
         if buckets:
-            self._state.put(Table.HISTORY, SIZES, _encode(buckets))
+            self._state.put(_HISTORY, SIZES, _encode(buckets))
         else:
             self._state.delete(Table.HISTORY, SIZES)
 
@@ -60,10 +62,11 @@ class HistorySize:
         buckets = self._buckets
         if not buckets or (until > buckets[-1][0] and buckets[-1][1] >= self._bucket_bytes):
             buckets.append((until, size_bytes))
-            return
-        at = min(bisect_left(buckets, until, key=_LAST), len(buckets) - 1)
-        last, before = buckets[at]
-        buckets[at] = max(last, until), before + size_bytes
+        elif until > buckets[-1][0]:
+            buckets[-1] = until, buckets[-1][1] + size_bytes
+        else:
+            at = bisect_left(buckets, until, key=_LAST)
+            buckets[at] = buckets[at][0], buckets[at][1] + size_bytes
 
     def compaction_target(self, keep_bytes: int) -> int:
         """The lowest compaction that leaves at most `keep_bytes`; 0: none is needed."""

@@ -19,10 +19,12 @@ from raycons.runtime.state_machines.kv.commands import (
     Failed,
     FailureCode,
     KeyValue,
+    PutDone,
     Range,
     RangeDone,
     RangePart,
     Result,
+    SwapDone,
     TxnDone,
 )
 from raycons.runtime.state_machines.kv.coordination import ClaimState, ItemV2
@@ -96,6 +98,8 @@ def validate_range(versions: MvccStore, asked: Range) -> Failed | None:
 
 def pairs_bytes(result: object) -> int:
     """The size of a result's pairs in an answer."""
+    if type(result) is SwapDone or type(result) is PutDone:  # faster than all cases that fail
+        return 0
     match result:
         case RangeDone(_, pairs):
             return sum(map(_pair_bytes, pairs))

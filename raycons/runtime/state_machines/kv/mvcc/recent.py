@@ -10,6 +10,8 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from operator import attrgetter, itemgetter
 
+import msgspec
+
 from raycons.runtime.state_machines.kv.commands import Put
 from raycons.runtime.state_machines.kv.coordination import GetChanges
 
@@ -23,15 +25,12 @@ _REVISION = itemgetter(0)
 _KEY = attrgetter("key")
 
 
-class _ChangeChunk:
+class _ChangeChunk(msgspec.Struct, gc=False):
     """Consecutive changes, up to all of a command."""
 
-    __slots__ = ("_events", "last", "size_bytes")
-
-    def __init__(self, last: int, size_bytes: int, events: Iterable[Event]) -> None:
-        self.last = last
-        self.size_bytes = size_bytes
-        self._events = events
+    last: int
+    size_bytes: int
+    _events: Iterable[Event]
 
     @property
     def events(self) -> Sequence[Event]:
@@ -53,6 +52,7 @@ class RecentChanges:
     def __init__(self, revision: int, most_bytes: int) -> None:
         self.complete_after = revision
         self._most_bytes = most_bytes
+        self._idle_bytes = min(most_bytes, _IDLE_BYTES)
         self._size_bytes = 0
         self._parts: deque[_ChangeChunk] = deque()
         self._erased: list[tuple[int, bytes, bytes]] = []  # revision, key, end
@@ -61,13 +61,15 @@ class RecentChanges:
     def add(self, revision: int, key: bytes, record: bytes | None) -> None:
         """Add a change, which is not older than the last one."""
         size_bytes = len(key) + len(record or b"") + EVENT_BYTES
-        self._add(_ChangeChunk(revision, size_bytes, [(revision, key, record)]))
+        self._parts.append(_ChangeChunk(revision, size_bytes, [(revision, key, record)]))
+        self._size_bytes += size_bytes
 
     def add_puts(self, revisions: Sequence[int], puts: Sequence[Put], records: list[bytes]) -> None:
         """Add the puts of a command, each with its revision and record."""
         size_bytes = sum(map(len, records)) + EVENT_BYTES * len(records)
         events = zip(revisions, map(_KEY, puts), records, strict=True)
-        self._add(_ChangeChunk(revisions[-1], size_bytes, events))
+        self._parts.append(_ChangeChunk(revisions[-1], size_bytes, events))
+        self._size_bytes += size_bytes
 
     def add_range_deletion(self, revision: int, key: bytes, end: bytes) -> None:
         """All keys from `key` to before `end` were deleted; their changes are in the state."""
@@ -79,10 +81,6 @@ class RecentChanges:
         """Very many keys from `key` to before `end` were set, which are only in the state."""
         self.complete_after = revision
         self._erased.append((revision, key, end))
-
-    def _add(self, part: _ChangeChunk) -> None:
-        self._parts.append(part)
-        self._size_bytes += part.size_bytes
 
     def has(self, asked: GetChanges) -> bool:
         """Whether `after` returns all changes that `asked` is about."""
@@ -97,8 +95,7 @@ class RecentChanges:
 
     def trim(self) -> None:
         """Remove the oldest revisions above the size limit; call this between two commands."""
-        watched = self._asked_at >= self.complete_after
-        most_bytes = self._most_bytes if watched else min(self._most_bytes, _IDLE_BYTES)
+        most_bytes = self._most_bytes if self._asked_at >= self.complete_after else self._idle_bytes
         if self._size_bytes <= most_bytes:
             return
         parts = self._parts
@@ -106,7 +103,8 @@ class RecentChanges:
             part = parts.popleft()
             self._size_bytes -= part.size_bytes
             self.complete_after = max(self.complete_after, part.last)
-        self._erased = [each for each in self._erased if each[0] > self.complete_after]
+        if self._erased:
+            self._erased = [each for each in self._erased if each[0] > self.complete_after]
 
     def after(self, revision: int) -> list[Event]:
         """The changes after a revision that is not below `complete_after`."""

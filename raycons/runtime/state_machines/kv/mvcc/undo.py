@@ -52,6 +52,7 @@ DISCARDED = pack_numbers(0, 2**64 - 1, 1)
 _NEAR_PAGES = 8  # reading this many pages in sequence is faster than a seek
 _STEP_BYTES = 256  # a step back takes about as long as reading this many bytes
 
+_HISTORY = Table.HISTORY  # an attribute of an enum is slow to look up
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[Item]).decode
 _decode_keys = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -177,7 +178,7 @@ class UndoLog:
 
     def _write_page(self, items: list[Item], number: int) -> None:
         page = pack_revision(items[-1][0]) + _encode(items)
-        self._state.put(Table.HISTORY, page_key(items[0][0], number), page)
+        self._state.put(_HISTORY, page_key(items[0][0], number), page)
         self._size.add(items[-1][0], len(page))
 
     # --- reading ----------------------------------------------------------------------------------

@@ -120,6 +120,8 @@ class QueueTable:
     def save(self) -> None:
         """Store the sizes of queues, at the end of a command."""
         self._timed = self._timed_bytes = 0
+        if not self._resized:
+            return
         names = set() if self._names is None else self._names
         if self._changed is not None:
             self._changed.update(self._resized)
