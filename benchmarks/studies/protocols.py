@@ -138,14 +138,20 @@ async def grpcio_put(stack: AsyncExitStack, leader: Address) -> Operation:
     return put
 
 
-async def etcd_loads(stack: AsyncExitStack, hosts: LocalHosts) -> Rows:
-    """The same writes with both clients, sent to the leader of a new etcd cluster."""
+async def start_etcd(stack: AsyncExitStack, hosts: LocalHosts) -> tuple[Address, list[int]]:
+    """The leader of a new etcd cluster, and the members' process ids, the leader's first."""
     folder = stack.enter_context(scratch_directory("etcd"))
     processes = stack.enter_context(ProcessGroup("etcd", folder, await worker_niceness()))
     members = etcd.start_members(processes, hosts=hosts)
     leader = await processes.wait_until_ready(lambda: etcd.find_leader(members))
     pids = [*map(processes.pid, etcd.MEMBERS)]
     pids.insert(0, pids.pop(members.index(leader)))
+    return leader, pids
+
+
+async def etcd_loads(stack: AsyncExitStack, hosts: LocalHosts) -> Rows:
+    """The same writes with both clients, sent to the leader of a new etcd cluster."""
+    leader, pids = await start_etcd(stack, hosts)
     rows = {}
     for name, connect in (ETCD, minimal_put), (GRPCIO, grpcio_put):
         puts = [await connect(stack, leader) for _ in range(CLIENTS)]
