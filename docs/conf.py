@@ -60,10 +60,6 @@ def extend(app: Sphinx, page: str, source: list[str]) -> None:
     source[0] = re.sub(r"\.\./(?=[A-Z]+\.md)", "", source[0])
     if page == "index":
         source[0] = "\n\n".join([source[0], *navigation(source[0])])
-    elif (
-        page.startswith("internals/") and page.replace("internals", "guides") in app.env.found_docs
-    ):
-        source[0] = source[0].replace("\n", " (internals)\n", 1)  # the search shows only titles
     elif page == "reference/api":
         source[0] = "\n\n".join([source[0], *api_index(Path(app.outdir) / "api")])
 
