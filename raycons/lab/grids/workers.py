@@ -15,21 +15,26 @@ import sys
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
-from functools import partial
+from typing import Any
 
+import ray
 from rich.console import Console
 
+from raycons.errors import RayconsError
 from raycons.lab.bench.suite.plan import PlannedCase, durations_s
 from raycons.lab.bench.suite.progress import progress_bar, with_time_left
 from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.bench.suite.runner import Measurement, run_rounds
 from raycons.lab.grids.experiments import ExperimentCase
 from raycons.lab.variants.runner import pickle_with_class
+from raycons.runtime.cluster.hosts import TASK_S, install_raycons
 from raycons.runtime.cluster.ray_connection.connecting import in_worker, join_or_start_ray
+from raycons.runtime.cluster.ray_connection.shipping import lacks_raycons, worker_runtime_env
 from raycons.runtime.system.own import cores, cpu_quota
 from raycons.runtime.system.python import PYTHON, with_path
 
 ALONE_S = 1.0  # a sweep that ends within this time starts no workers
+POLL_S = 0.05
 LENGTH_BYTES = 8  # before each pickle in a pipe
 
 Worker = Callable[[bytes], Awaitable[bytes]]  # calls `_measure_pickled` in another process
@@ -42,7 +47,7 @@ async def simulate_rounds(
     """Measure and save these rounds of a started suite, with a progress bar."""
     queue = RoundQueue(rounds)
     with progress_bar(len(rounds), console) as show:
-        async with queue.shared(*_available_workers()):
+        async with queue.shared(_available_workers):
             progress = with_time_left(show, durations_s(rounds))
             await run_rounds(rounds, records, queue.result, progress=progress)
 
@@ -56,10 +61,17 @@ class RoundQueue:
         self._failed: set[str] = set()  # cases, whose later rounds nobody will ask for
 
     @contextlib.asynccontextmanager
-    async def shared(self, start: StartWorker, count: int) -> AsyncIterator[None]:
-        """Let up to `count` workers take rounds meanwhile."""
-        count = min(count, len(self._waiting) - 1)
-        tasks = [asyncio.create_task(self._feed(start)) for _ in range(count)]
+    async def shared(self, find: Callable[[], tuple[StartWorker, int]]) -> AsyncIterator[None]:
+        """Let workers take rounds meanwhile. `find` says how to start them, and how many."""
+
+        async def recruit() -> None:
+            await asyncio.sleep(ALONE_S)
+            if self._waiting:
+                start, count = await asyncio.to_thread(find)
+                count = min(count, len(self._waiting))
+                tasks.extend(asyncio.create_task(self._feed(start)) for _ in range(count))
+
+        tasks = [asyncio.create_task(recruit())]
         try:
             yield
         finally:
@@ -72,7 +84,13 @@ class RoundQueue:
         key = planned.case.name, number
         while key not in self._results and (taken := self._take()):
             self._results[taken[1].case.name, taken[0]] = await self._measure(*taken)
-        result = self._results.pop(key, None) or await self._measure(number, planned)
+        if not self._results.get(key):
+            async with asyncio.TaskGroup() as group:
+                own = group.create_task(self._measure(number, planned))
+                while not (self._results.get(key) or own.done()):
+                    await asyncio.wait([own], timeout=POLL_S)
+                own.cancel()
+        result = self._results.pop(key, None) or own.result()
         if isinstance(result, Exception):
             raise result
         return result
@@ -92,7 +110,6 @@ class RoundQueue:
 
     async def _feed(self, start: StartWorker) -> None:
         """Keep a worker busy. It ends if it dies, or if a user's class cannot be pickled."""
-        await asyncio.sleep(ALONE_S)
         async with start() as worker:
             while taken := self._take():
                 number, planned = taken
@@ -107,25 +124,32 @@ class RoundQueue:
 
 def _available_workers() -> tuple[StartWorker, int]:
     """How to start a worker, and how many can run in addition to this process."""
-    import ray
-
     if (ray.is_initialized() or "RAY_ADDRESS" in os.environ) and not in_worker():
-        join_or_start_ray()
-        task = ray.remote(_measure_pickled).options(max_retries=0)
-        return partial(_ray_worker, task.remote), int(ray.cluster_resources().get("CPU", 0))
+        with contextlib.suppress(RayconsError):  # a simulation also works without that Ray
+            join_or_start_ray()
+            if cpus := int(ray.cluster_resources().get("CPU", 0)):
+                try:
+                    ray.get(_submit(b"", cpus=0), timeout=TASK_S)
+                except ray.exceptions.RayError as error:
+                    if lacks_raycons(error):
+                        asyncio.run(install_raycons())
+                return _ray_worker, cpus
     return local_worker, math.ceil(min(cores(), cpu_quota() or math.inf)) - 1
 
 
-@contextlib.asynccontextmanager
-async def _ray_worker(submit: Worker) -> AsyncIterator[Worker]:
-    import ray
+def _submit(pickled: bytes, cpus: int = 1) -> Any:
+    task = ray.remote(num_cpus=cpus, max_retries=0, runtime_env=worker_runtime_env() or {})
+    return task(_measure_pickled).remote(pickled)
 
+
+@contextlib.asynccontextmanager
+async def _ray_worker() -> AsyncIterator[Worker]:
     async def call(pickled: bytes) -> bytes:
-        task = submit(pickled)
+        task = _submit(pickled)
         try:
-            return await task
+            return bytes(await task)
         except asyncio.CancelledError:
-            ray.cancel(task)  # type: ignore[arg-type]
+            ray.cancel(task)
             raise
 
     yield call

@@ -280,7 +280,7 @@ def _with_row_spelling(cells: Cells) -> Cells:
 
 def _with_one_spelling(cells: Cells) -> Cells:
     """Give each place its first spelling, unless two cells would then be the same."""
-    first = {_plain(label): label for label in reversed([*chain(*_axes(cells))])}
+    first = {_plain(label): label for label in reversed([*chain(*cells)])}
     renamed = {(first[_plain(a)], first[_plain(b)]): ms for (a, b), ms in cells.items()}
     return renamed if len(renamed) == len(cells) else cells
 
