@@ -221,6 +221,8 @@ class Weighted(_Value):
 
     def __init__(self, weights: Mapping[AcceptorId, int]) -> None:
         """Raises BadArgument for a negative weight, or if all weights are 0."""
+        if not hasattr(weights, "items"):
+            raise BadArgument(f"weights={weights!r}: expected a dictionary such as {{1: 2, 2: 1}}")
         self.weights = weights = {
             _whole("an acceptor", id): _whole("a weight", weight) for id, weight in weights.items()
         }

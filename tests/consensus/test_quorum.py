@@ -131,6 +131,7 @@ def test_quorums_that_do_not_intersect_are_found() -> None:
         (lambda: Grid([[1, 2], [3]]), "rows of equal length"),
         (lambda: Grid([[1, 2], [2, 3]]), "each acceptor appears once"),
         (lambda: Weighted({1: 2, 2: -1}), "must not be negative"),
+        (lambda: Weighted([2, 1, 1]), "expected a dictionary"),  # type: ignore[arg-type]
         (lambda: Joint([]), "at least one acceptor"),
     ],
 )

@@ -201,12 +201,13 @@ def _case(combination: Combination, setup: Setup, weights: Mapping[int, float]) 
     budget = None if combination.rate == AUTO else parameters.pop("max_p99_ms", None)
     if combination.processes and combination.connections == 1:
         parameters["connections"] = PER_PROCESS
-    digest = case_digest(parameters)
     roles = roles_text(parameters)
     size = f"roles-{roles}" if roles else f"{parameters['replicas']}-replicas"
     words = f"{parameters['protocol']:.40}-{size}-{parameters['clients']}-clients"
     return Case(
-        name=re.sub("[^a-z0-9]+", "-", f"{fault or 'load'}-{words}-{digest}".lower()),
+        name=re.sub(
+            "[^a-z0-9]+", "-", f"{fault or 'load'}-{words}-{case_digest(parameters)}".lower()
+        ),
         family="election" if fault else "rate" if combination.rate else "throughput",
         subject=setup.subject,
         parameters=parameters,

@@ -8,6 +8,7 @@ Local workers run this module. `multiprocessing` would run the user's main scrip
 
 import asyncio
 import contextlib
+import logging
 import math
 import os
 import pickle
@@ -21,6 +22,7 @@ import ray
 from rich.console import Console
 
 from raycons.errors import RayconsError
+from raycons.lab.bench.suite.failures import failure_reason
 from raycons.lab.bench.suite.plan import PlannedCase, durations_s
 from raycons.lab.bench.suite.progress import progress_bar, with_time_left
 from raycons.lab.bench.suite.records import ResultStore
@@ -32,6 +34,8 @@ from raycons.runtime.cluster.ray_connection.connecting import in_worker, join_or
 from raycons.runtime.cluster.ray_connection.shipping import lacks_raycons, worker_runtime_env
 from raycons.runtime.system.own import cores, cpu_quota
 from raycons.runtime.system.python import PYTHON, with_path
+
+log = logging.getLogger(__name__)
 
 ALONE_S = 1.0  # a sweep that ends within this time starts no workers
 POLL_S = 0.05
@@ -77,7 +81,9 @@ class RoundQueue:
         finally:
             for task in tasks:
                 task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            ends = await asyncio.gather(*tasks, return_exceptions=True)
+            if error := next((it for it in ends if isinstance(it, Exception)), None):
+                log.warning("a worker stopped, so the sweep took longer: %s", failure_reason(error))
 
     async def result(self, planned: PlannedCase, number: int) -> Measurement:
         """The measurement of a round. While a worker has it, measure later ones."""
