@@ -396,3 +396,17 @@ def test_stores_outside_the_configuration_are_kept_and_reported(
     assert "replica 3" in told[0]
     assert cluster_factory.store(3).is_dir()
     assert resumed.status().voters == (1, 2)
+
+
+def test_the_default_window_matches_that_of_an_earlier_release(
+    cluster_factory: ClusterFactory,
+) -> None:
+    earlier = raycons.RaftSettings(election_timeout_s=0.5, max_inflight_messages=8)
+    first = cluster_factory.start(replicas=1, raft=earlier)
+    assert (
+        cluster_factory.start(raft=raycons.RaftSettings(election_timeout_s=0.5)).uuid == first.uuid
+    )
+    with pytest.raises(
+        errors.ClusterExists, match=r"settings: raft.election_timeout_s [^;]* 0.2; omit"
+    ):
+        cluster_factory.start(raft=raycons.RaftSettings())
