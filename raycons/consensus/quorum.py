@@ -74,9 +74,11 @@ def committed_index(
     lowest: Index | None = None
     for half in halves:
         if half:
-            held = sorted([durable.get(voter, 0) for voter in half], reverse=True)
-            index = held[majority(len(half)) - 1]
-            lowest = index if lowest is None else min(lowest, index)
+            held = [durable.get(voter, 0) for voter in half]
+            held.sort()
+            index = held[-majority(len(held))]
+            if lowest is None or index < lowest:
+                lowest = index
     return lowest or 0
 
 

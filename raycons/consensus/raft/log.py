@@ -143,9 +143,9 @@ class Log:
     def append(self, entry: Entry) -> bool:
         """Append the next entry; return whether it begins a new term."""
         assert entry.index == self.last_index + 1, (entry.index, self.last_index)
-        assert entry.term >= self.last_term, (entry.term, self.last_term)
         starts = not self._terms or entry.term != self._terms[-1]
         if starts:
+            assert entry.term >= self.last_term, (entry.term, self.last_term)
             self._starts.append(entry.index)
             self._terms.append(entry.term)
         self._tail.append(entry)

@@ -185,7 +185,7 @@ class RaftState(ReplicaState):
             self.outbox.emit(Apply(entries))
             committed += entries
             first += len(entries)
-        while self.configurations[1:] and self.configurations[1][0] <= index:
+        while len(self.configurations) > 1 and self.configurations[1][0] <= index:
             self.configurations.pop(0)
         return committed
 

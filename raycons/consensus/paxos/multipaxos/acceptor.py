@@ -192,9 +192,12 @@ class Acceptor:
         What it accepted in another ballot may be a different value.
         """
         state, (known_in, known) = self._state, self._watermark
-        begin = max(state.commit, known) if known_in == ballot else state.commit
-        for slot in range(begin + 1, min(decided, state.log.last_index) + 1):
+        if known_in != ballot:
+            known = 0
+        elif decided <= known:
+            return
+        for slot in range(max(state.commit, known) + 1, min(decided, state.log.last_index) + 1):
             held = state.log.open.get(slot)
             if held is not None and held.ballot == ballot:
                 state.mark_chosen(slot)
-        self._watermark = ballot, max(decided, known if known_in == ballot else 0)
+        self._watermark = ballot, decided

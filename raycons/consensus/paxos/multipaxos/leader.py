@@ -159,10 +159,12 @@ class Leader(LeaderState):
         """Whether the next drain has something to propose or to send."""
         if self.may_propose(self.last_proposed + 1) or self.delegation.has_unsent():
             return True
-        last, waiting = self.last_proposed, self.deferral.waiting
-        return not self.delegation.proxies and any(
-            each.next <= last and peer not in waiting for peer, each in self.accepting.items()
-        )
+        if not self.delegation.proxies:
+            last, waiting = self.last_proposed, self.deferral.waiting
+            for peer, progress in self.accepting.items():
+                if progress.next <= last and peer not in waiting:
+                    return True
+        return False
 
     def drain(self, now: float) -> None:
         """Propose in every slot that the leader may now use, and start a round for reads."""
@@ -294,7 +296,8 @@ class Leader(LeaderState):
         quorum would have promised it first, and none of those acceptors would answer this leader.
         """
         progress.knows(decided, now)
-        self._count(peer, range(self.state.commit + 1, min(decided, self.last_proposed) + 1))
+        if decided > self.state.commit:
+            self._count(peer, range(self.state.commit + 1, min(decided, self.last_proposed) + 1))
 
     def _count(self, acceptor: ReplicaId, slots: range | list[Index]) -> None:
         """An acceptor has these slots on disk, in this ballot."""
@@ -314,7 +317,8 @@ class Leader(LeaderState):
         self.state.advance(now)
         if not self.is_current or peer not in self.progress:
             return False
-        self.changes.promote_if_caught_up(peer, now)
+        if peer in self.state.configuration.joining:
+            self.changes.promote_if_caught_up(peer, now)
         if peer == self.transferee:
             self.continue_transfer()
         return True

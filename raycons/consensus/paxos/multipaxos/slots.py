@@ -84,7 +84,8 @@ class Slots:
             self.open_bytes -= len(before.entry.data)
         self.open[slot] = proposal
         self.open_bytes += len(proposal.entry.data)
-        self.last_index = max(self.last_index, slot)
+        if slot > self.last_index:
+            self.last_index = slot
 
     def decide(self) -> Entry:
         """Mark the value of the first open slot as chosen."""

@@ -129,7 +129,7 @@ class PaxosState(ReplicaState):
     @property
     def listed(self) -> Configuration:
         """The newest chosen configuration; until it is in force, joined with the ones before it."""
-        newest = self.configuration
+        newest = self.eras[-1].configuration
         if len(self.eras) == 1:
             return newest
         if self._listed is None or self._listed[0] is not newest:
@@ -139,7 +139,7 @@ class PaxosState(ReplicaState):
     @property
     def window(self) -> int:
         """How far above the chosen prefix the leader may propose."""
-        return self.configuration.window
+        return self.eras[-1].configuration.window
 
     @property
     def lease_s(self) -> float:
@@ -152,6 +152,8 @@ class PaxosState(ReplicaState):
 
     def era_at(self, slot: Index) -> Era:
         """The era of a slot above the chosen prefix, and not beyond the window."""
+        if len(self.eras) == 1:
+            return self.eras[0]
         for era in reversed(self.eras):
             if era.first <= slot:
                 return era
