@@ -86,10 +86,17 @@ def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
     from raycons.lab.bench.suite.dispatch import measure_rounds
     from raycons.lab.bench.suite.environment import describe_environment
     from raycons.lab.bench.suite.plan import durations_s
+    from raycons.lab.bench.suite.records import GRID
     from raycons.lab.bench.suite.resuming import reuse_note
     from raycons.lab.bench.suite.runner import begin_suite, missing_rounds
+    from raycons.lab.grids.breakdowns import explain_protocols
     from raycons.lab.grids.workers import simulate_rounds
     from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
+
+    async def measure() -> None:
+        await (simulate_rounds if plan.is_simulated else measure_rounds)(rounds, records, stderr)
+        if plan.profile == GRID:
+            await explain_protocols(plan, records, stderr)
 
     if plan.hosts > 1 and plan.is_simulated:
         raise BadArgument(f"hosts={plan.hosts}: a simulated grid has no hosts")
@@ -108,12 +115,12 @@ def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
         if reused := reuse_note(plan, records, rounds):
             note(reused)
         if rounds and plan.is_simulated:
-            asyncio.run(simulate_rounds(rounds, records, stderr))
+            asyncio.run(measure())
         elif rounds:
             minutes = round((plan.set_up_s + sum(durations_s(rounds))) / 60)
             duration = f"{minutes} minutes" if minutes > 1 else "a minute"
             note(f"{len(rounds)} rounds of {len(plan.cases)} cases: about {duration}")
-            run(lambda: measure_rounds(rounds, records, stderr), None)
+            run(measure, None)
 
 
 @contextlib.contextmanager

@@ -10,6 +10,7 @@ experiments  the cases that run as experiments: simulated ones, and those of a `
 measuring    measures a load or a failover in an experiment
 nodes        the same for a user's `Node`
 probe        the extra client that times a `Node`'s failover, and audits its reads
+breakdowns   explains each protocol's median and p99 in a further run
 workers      spreads simulated rounds over cores, or over a Ray cluster
 running      `sweep`
 results      `Results`

@@ -25,6 +25,7 @@ from raycons.lab.bench.suite.plan import Plan
 from raycons.lab.bench.suite.records import ResultStore
 from raycons.lab.bench.suite.resuming import open_results, reuse_note
 from raycons.lab.bench.suite.runner import begin_suite, missing_rounds
+from raycons.lab.grids.breakdowns import explain_protocols
 from raycons.lab.grids.planning import plan_grid
 from raycons.lab.grids.results import Results
 from raycons.lab.grids.workers import simulate_rounds
@@ -163,7 +164,8 @@ def sweep(
             sys.stderr.write(f"raycons: {reused}\n")
         try:
             if missing:
-                _run(measure(missing, records, Console(stderr=True)))
+                _run(measure(missing, records, console := Console(stderr=True)))
+                _run(explain_protocols(plan, records, console))
         except KeyboardInterrupt as interrupt:
             interrupt.add_note(f"To resume, repeat the sweep with out={str(records.path)!r}.")
             raise

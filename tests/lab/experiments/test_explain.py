@@ -3,7 +3,9 @@
 import pickle
 import runpy
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from random import Random
 from typing import Any
 from xml.etree import ElementTree
 
@@ -36,7 +38,7 @@ def run(
     assert table.index.equals(x.operations().index)
     assert np.allclose(table.sum(axis=1), x.operations().latency_ms, atol=1e-4)
     assert (table >= 0).all(axis=None)
-    assert options.get("backend") == "ray" or not table.unknown_ms.any()
+    assert not table.unknown_ms.any(), x.explain(table.unknown_ms.idxmax())
     return x
 
 
@@ -372,3 +374,28 @@ def test_ray_names_the_same_main_causes(ray_session: None, protocol: Any) -> Non
         return [table[(ends_s > a) & (operations.start_s < b)].sum().idxmax() for a, b in periods]
 
     assert main_causes("ray") == main_causes("simulated") == ["disk_ms", "network_ms", "queue_ms"]
+
+
+@pytest.mark.long
+@ALL
+def test_random_faults_leave_every_operation_explained(protocol: Any) -> None:
+    for seed in range(8):
+        random = Random(seed)
+        load = random.choice([{}, {"connections": 1}, {"rate": 100}, {"keys": 1}])
+
+        def faults(x: Experiment, random: Random = random) -> None:
+            for _ in range(4):
+                member = random.choice(x.members)
+                other = random.choice([it for it in x.members if it != member])
+                fault, undo = random.choice([
+                    (x.kill, x.restart), (x.pause, x.resume), (x.partition, x.heal),
+                    (partial(x.cut, other, loss=0.3), x.heal),
+                    (partial(x.slow_disk, ms=70), x.heal),
+                ])  # fmt: skip
+                fault(member)
+                x.run(random.uniform(0.01, 0.5))
+                undo(member)
+                x.run(random.uniform(0.01, 0.2))
+
+        options = {"seed": seed, "clients": 3, "read_share": 0.4, "client_timeout": 0.6}
+        run(protocol, faults, jitter_ms=3, **load, **options)

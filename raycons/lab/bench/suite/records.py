@@ -296,6 +296,8 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     # whose median would hide it, and that of a `Node` is `absent`. `problem` has the details.
     outcome: str = ""
     violation: Violation | None = None  # the first one in any round
+    # The milliseconds of `p50_ms` and `p99_ms` by cause, from a further run; one load per protocol.
+    breakdown: Mapping[str, Mapping[str, float]] = {}
 
     def value(self, figure: str) -> float:
         """The value that reports show for a measured figure."""

@@ -201,6 +201,7 @@ async def run_rounds(
             settings=planned.settings,
             rounds=held.rounds[:number],
             violation=held.violation,
+            breakdown=held.breakdown,
         )
         at_s = (now() - started).total_seconds()
         try:

@@ -6,7 +6,6 @@ member to member.
 """
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any, NamedTuple
 from zlib import crc32
 
@@ -105,6 +104,7 @@ class CauseLog:
     def watch_engine(self, engine: Any) -> None:
         """Record the timers and turns of an engine, and the inputs that enable nothing."""
         add, tick, end_of_turn = self.add, engine.tick, engine.end_of_turn
+        receive, handle_client, durable = engine.receive, engine.handle_client, engine.durable
 
         def on_tick(now: float) -> None:
             add(TIMER)
@@ -114,14 +114,14 @@ class CauseLog:
             add(TURN)
             end_of_turn(now)
 
-        def on_input(handle: Callable[..., bool], *arguments: Any) -> bool:
-            if not (needs_turn := handle(*arguments)):
-                add(IGNORED)
-            return needs_turn
+        def ignored() -> bool:
+            add(IGNORED)
+            return False
 
         engine.tick, engine.end_of_turn = on_tick, on_end_of_turn
-        for name in ("receive", "handle_client", "durable"):
-            setattr(engine, name, partial(on_input, getattr(engine, name)))
+        engine.receive = lambda peer, it, now: receive(peer, it, now) or ignored()
+        engine.handle_client = lambda peer, it, now: handle_client(peer, it, now) or ignored()
+        engine.durable = lambda number, now: durable(number, now) or ignored()
 
     def watch_operations(self, connection: Any) -> None:
         """Record the start and the end of each operation of a `workload.Connection`."""

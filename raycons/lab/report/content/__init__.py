@@ -4,6 +4,7 @@ sections           a section for each family of cases
 overview           the comparison of protocols
 trends             each measure against each numeric axis
 latencies          latency by location, and its distribution
+breakdowns         where the median and the p99 go
 capacity           latency against throughput
 failovers          the outage after a fault
 partition          both sides of a partition

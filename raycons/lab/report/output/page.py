@@ -24,6 +24,7 @@ from raycons.lab.report.analysis.regressions import (
     summarize_changes,
 )
 from raycons.lab.report.analysis.violations import MARK, violation_notes
+from raycons.lab.report.content.breakdowns import breakdown_sections
 from raycons.lab.report.content.conditions import caveats, distortions, hung_clients
 from raycons.lab.report.content.latencies import latency_sections
 from raycons.lab.report.content.overview import overview, swept
@@ -93,7 +94,8 @@ def page(
         pictures: complete SVG documents, to show below the first charts.
     """
     stored, reading = reading, labeled(reading)
-    parts, charts = [*latency_sections(reading), *sections(reading)], _Charts(shared_text(reading))
+    parts = [*breakdown_sections(reading), *latency_sections(reading), *sections(reading)]
+    charts = _Charts(shared_text(reading))
     if before is not None:
         before = weighted(before)
         parts.insert(0, comparison(before, reading))
@@ -144,7 +146,8 @@ def notebook_view(reading: LoadedSuite) -> str:
     """The ranking, the highlights, the comparison and the latencies, for a notebook."""
     named = labeled(reading)
     charts = _Charts(shared_text(named))
-    parts = (_section(part, charts) for part in latency_sections(named))
+    shown = chain(breakdown_sections(named), latency_sections(named))
+    parts = (_section(part, charts) for part in shown)
     body = "\n".join(chain(_opening(named, None, (), charts), *parts))
     return framed(f"<!doctype html><style>{STYLE}</style><main>{body}</main>", excerpt(reading))
 
