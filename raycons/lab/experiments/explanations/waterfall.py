@@ -10,7 +10,7 @@ from raycons.lab.experiments.explanations.paths import Part
 
 NARROW, WIDE = 340, 720  # pixels
 MARGIN, LINE, BAR, GAP = 10, 16, 9, 9
-TEXT_X = 152  # after the duration and the cause
+TEXT_X = 160  # after the duration and the cause
 CHARACTER_WIDTH = 6.4
 RULES = """
 text { font-size: 13px; fill: light-dark(#1c2330, #e8ebf0) }
