@@ -304,7 +304,7 @@ def _legend_entries(
     styles |= {name: f'class="{style}"' for name, style in more.items()}
     x, line = 1.0, 0
     for name, style in styles.items():
-        width = 26 + len(name) * CHARACTER_WIDTH * 0.92
+        width = 30 + len(name) * CHARACTER_WIDTH * 0.92
         if x + width > WIDTHS[kind]:
             x, line = 1.0, line + 1
         yield name, style, x, line
