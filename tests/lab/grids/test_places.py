@@ -270,3 +270,21 @@ def test_a_place_is_lost_on_ray(protocol: Any, tmp_path: Path) -> None:
     fastest = results.samples().groupby("location", observed=True).latency_ms.min()
     for place in grid["locations"]:  # a busy host can only add to a latency
         assert -5 < fastest[place] - write_ms(place, asked, ["paris", "tokyo"]) < 50
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("ray_session")
+@pytest.mark.parametrize(("protocol", "ms"), [("raft", 400), (Primary, 280)])
+def test_an_experiment_has_places_on_ray(protocol: Any, ms: int) -> None:
+    case: dict[str, Any] = {"members": THREE, "leader": "tokyo", "locations": "São Paulo"}
+    with Experiment(protocol, rtt_ms=PAIRS, backend="ray", **case) as x:
+        x.run(2)
+    assert -5 < x.operations().query("kind == 'write'").latency_ms.min() - ms < 50
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("ray_session")
+def test_stale_reads_go_to_the_nearest_member_on_ray(tmp_path: Path) -> None:
+    grid: dict[str, Any] = {"members": THREE[::-1], "locations": "São Paulo", "clients": 2}
+    results = sweep(rtt_ms=PAIRS, read_level="stale", read_share=1, rounds=1, out=tmp_path, **grid)
+    assert 115 < results.samples().latency_ms.min() < 170
