@@ -28,6 +28,11 @@ for _ in range(1200):  # a signal just before a sleep is handled only after it
 """
 
 
+def edited(program: str, old: str, new: str) -> str:
+    """The guide's program with another function, which keeps the results of the first."""
+    return program.replace(old, new).replace("parallel=2", 'parallel=2, if_changed="keep"')
+
+
 def lose_disks(sandbox: Sandbox) -> None:
     shutil.rmtree(sandbox.root / "data")
 
@@ -83,7 +88,7 @@ def test_the_first_program_of_the_guide_goes_on_after_ctrl_c_without_its_disks(
         finally:
             program.kill()
     lose_disks(sandbox)
-    again = run(sandbox, job.replace("time.sleep(1)", "assert n >= 3"))
+    again = run(sandbox, edited(job, "time.sleep(1)", "assert n >= 3"))
     assert "continued from the archive" in again.stderr
     assert again.stdout.split() == [str(n * n) for n in range(100)]
 
@@ -101,7 +106,7 @@ def test_the_programs_and_commands_of_the_guide(
     program = "\n".join(PYTHON.findall(guide)).replace("time.sleep(1)", "pass")
     first = run(sandbox, program)
     lose_disks(sandbox)
-    again = run(sandbox, program.replace("n * n", "1 / 0"))  # no unit runs again
+    again = run(sandbox, edited(program, "n * n", "1 / 0"))  # no unit runs again
     assert "continued from the archive" in again.stderr
     assert (
         first.stdout.split()[:100] == again.stdout.split()[:100] == [str(n * n) for n in range(100)]
