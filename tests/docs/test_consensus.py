@@ -13,7 +13,7 @@ from .pages import prose, read
 from .test_coordination import run
 
 PAGE = "docs/consensus-tutorial.md"
-KILL, PARTITION, PLOT, BREAK = blocks(PAGE, "python")
+KILL, EXPLAIN, PARTITION, PLOT, BREAK = blocks(PAGE, "python")
 
 
 @pytest.fixture(autouse=True)
@@ -59,3 +59,9 @@ def test_failover_grows_with_the_timeout(capsys: pytest.CaptureFixture[str]) -> 
     for protocol in ("raft", "multipaxos"):
         assert all(timeout < ms < 2 * timeout + 200 for timeout, ms in lines[protocol])
         assert protocol in Path("timeouts.svg").read_text(encoding="utf-8")
+
+
+def test_the_tutorial_explains_a_slow_write(capsys: pytest.CaptureFixture[str]) -> None:
+    parts = run(PAGE, EXPLAIN, capsys)["x"].explain(10).parts
+    shown = blocks(PAGE, "text")[1].splitlines()[1:]
+    assert [part.cause for part in parts] == [line.split()[2] for line in shown]

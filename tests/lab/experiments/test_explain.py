@@ -71,6 +71,7 @@ def lose_messages(x: Experiment) -> None:
     x.heal()
 
 
+@pytest.mark.slow
 def test_a_write_from_afar_has_the_path_of_the_paper() -> None:
     rtt_ms = {"ohio": {"paris": 90, "tokyo": 160}, "paris": {"tokyo": 220}, "tokyo": {}}
     with Experiment(rtt_ms=rtt_ms, sync_ms=30, clients=["tokyo"], election_timeout_ms=2000) as x:
@@ -85,12 +86,14 @@ def test_a_write_from_afar_has_the_path_of_the_paper() -> None:
 
 
 @ALL
+@pytest.mark.slow
 def test_a_slow_disk(protocol: Any) -> None:
     x = run(protocol, slow_disks)
     assert x.breakdown().iloc[-1].idxmax() == "disk_ms"
 
 
 @ALL
+@pytest.mark.slow
 def test_writes_wait_for_an_earlier_sync_of_a_slow_disk(protocol: Any) -> None:
     x = run(protocol, lambda x: x.slow_disk(x.members, ms=30), 0.5, clients=4)
     parts = [part for index in x.operations().index for part in x.explain(index).parts]
@@ -101,6 +104,7 @@ def test_writes_wait_for_an_earlier_sync_of_a_slow_disk(protocol: Any) -> None:
 
 @ALL
 @pytest.mark.parametrize("read_share", [0, 1])
+@pytest.mark.slow
 def test_a_slow_link(protocol: Any, read_share: int) -> None:
     x = run(protocol, slow_links, read_share=read_share)
     assert x.breakdown().network_ms.between(80, 83).any()
@@ -108,6 +112,7 @@ def test_a_slow_link(protocol: Any, read_share: int) -> None:
 
 
 @WITH_A_LOG
+@pytest.mark.slow
 def test_a_full_window(protocol: str) -> None:
     x = run(protocol, str, clients=24, rtt_ms=100, raft={"max_inflight_messages": 2})
     queued = x.explain(x.breakdown().queue_ms.idxmax())
@@ -122,12 +127,14 @@ def test_the_round_trips_of_earlier_operations_are_a_wait() -> None:
 
 
 @ALL
+@pytest.mark.slow
 def test_a_pause(protocol: Any) -> None:
     cause, text = longest(run(protocol, pause))
     assert (cause, text[3:]) == ("queue", "is paused")
 
 
 @ALL
+@pytest.mark.slow
 def test_a_lost_message(protocol: Any) -> None:
     cause, text = longest(run(protocol, lose_messages, 0.5))
     assert cause == "timeout"
@@ -135,6 +142,7 @@ def test_a_lost_message(protocol: Any) -> None:
 
 
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos", NodeRaft])
+@pytest.mark.slow
 def test_an_election(protocol: Any) -> None:
     x = run(protocol, lambda x: x.pause(x.leader), 1.0, read_share=1)
     assert longest(x) == ("timeout", f"election timeout at {x.leader}")
@@ -142,6 +150,7 @@ def test_an_election(protocol: Any) -> None:
 
 @ALL
 @pytest.mark.parametrize("read_share", [0, 0.5])
+@pytest.mark.slow
 def test_a_slow_follower_that_no_quorum_needs_is_never_blamed(
     protocol: Any, read_share: float
 ) -> None:
@@ -158,6 +167,7 @@ def test_a_slow_follower_that_no_quorum_needs_is_never_blamed(
             assert not any(slow in part.description for part in x.explain(index).parts)
 
 
+@pytest.mark.slow
 def test_separate_roles_and_a_class() -> None:
     x = run("multipaxos", str, roles="2,3,2,2", clients=2)
     assert x.breakdown().network_ms.median() == pytest.approx(50, abs=3)
@@ -172,6 +182,7 @@ def test_separate_roles_and_a_class() -> None:
     assert x.breakdown().iloc[-1].idxmax() == "disk_ms"
 
 
+@pytest.mark.slow
 def test_clients_that_share_a_connection_at_a_rate() -> None:
     x = run("raft", str, clients=8, connections=1, rate=1000, read_share=0.5)
     assert x.breakdown().network_ms.between(20, 24).all()
@@ -187,6 +198,7 @@ def test_clients_that_share_a_connection_at_a_rate() -> None:
         (lambda x, others: x.slow_disk(x.members, ms=5000), "disk", "sync at"),
     ],
 )
+@pytest.mark.slow
 def test_an_unanswered_operation_shows_what_it_waits_for(
     protocol: Any, fault: Any, cause: str, words: str
 ) -> None:
@@ -312,6 +324,7 @@ def test_a_heartbeat_in_the_same_turn_is_not_the_cause() -> None:
     assert [part.description for part in parts[1:3]] == ["append, m1 to m3", "ack, m3 to m1"]
 
 
+@pytest.mark.slow
 def test_sampling_keeps_the_slowest(monkeypatch: pytest.MonkeyPatch) -> None:
     now, chunks = [0.0], {}
     x = run("raft", pause, 0.5, rtt_ms=1)
