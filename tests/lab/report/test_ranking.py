@@ -131,7 +131,7 @@ def test_the_worst_location_after_the_worst_loss_decides(folder: Folder) -> None
     assert "budget: 300 ms" in picture.svg
     page = folder.page
     assert page.index(sentence) < page.index("<table") < page.index(picture.svg[:200])
-    assert page.index("<figure") < page.index("Highlights")
+    assert page.index("<figure") < page.index('id="highlights"')
     assert sentence in folder.results.report().summary.read_text()
 
 

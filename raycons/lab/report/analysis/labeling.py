@@ -94,6 +94,8 @@ def _named_values(case: Case, tables: Mapping[Matrix, str]) -> dict[str, Value]:
     }
     if matrix := _matrix(case):
         parameters["rtt_ms"] = tables[matrix]
+    if "members" in parameters:
+        parameters["members"] = " + ".join(case.labels)  # in a label, commas separate parameters
     if case.labels and isinstance(leader := parameters.get("leader"), int):
         parameters["leader"] = member_name(case, leader)
     return parameters

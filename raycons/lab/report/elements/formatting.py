@@ -292,8 +292,6 @@ def format_parameter(name: str, value: Value) -> str:
         return str(value)
     if name == "down":
         return "nothing down" if value == "none" else f"{value} down"
-    if name == "members":  # commas separate the parameters
-        return f"members {str(value).replace(', ', ' + ')}"
     if value == AUTO:
         return "highest sustained rate"
     if name == "rtt_ms":  # on top of the network's own, which `conditions` reports

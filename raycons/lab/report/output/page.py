@@ -252,17 +252,19 @@ def _ranking(reading: LoadedSuite, charts: _Charts) -> Iterator[str]:
 def _highlights(
     reading: LoadedSuite, before: LoadedSuite | None, pictures: Sequence[Picture], charts: _Charts
 ) -> Iterator[str]:
-    yield '<section id="highlights" aria-labelledby="highlights-title">'
-    yield '<h2 id="highlights-title">Highlights</h2>'
+    cards, first_charts, figures, note = highlights(reading, before)
+    yield '<section id="highlights" aria-label="Highlights">'
+    if cards or first_charts:  # otherwise, the ranking has said it all
+        yield "<h2>Highlights</h2>"
     if before is not None:
         found = changes(before.results, reading.results)
         yield f"<p><strong>{_escape(summarize_changes(found))}</strong>"
         if any(one.judgement in (Significance.BETTER, Significance.WORSE) for one in found):
             yield ' <a href="#against">Which?</a>'
         yield "</p>"
-    cards, first_charts, figures, note = highlights(reading, before)
     yield from ('<div class="cards">', *map(_card, cards), "</div>")
-    yield from ('<div class="parts">', *charts.pictures(first_charts), "</div>")
+    if first_charts:
+        yield from ('<div class="parts">', *charts.pictures(first_charts), "</div>")
     if reading.claims:
         yield '<ul class="claims">'
         for claim in reading.claims:

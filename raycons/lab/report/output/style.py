@@ -79,8 +79,9 @@ header p { max-width: 100%; margin: 2px 0; font-size: .9rem }
   grid-row: span 3; row-gap: 0; align-items: start }
 #highlights figure > svg { max-height: 305px }
 #results h2 { margin-top: 12px }
-#ranking > p { max-width: none; font-size: 1.1rem; font-weight: 600 }
+#ranking > p { max-width: none; font-size: 1.05rem; font-weight: 600 }
 #ranking .words { min-width: 0; overflow-wrap: break-word }
+#ranking thead th:first-child { width: 38% }
 #setup h2, #axes, #differences, #comparison h2, #run-1 h2 { margin-top: 24px }
 #setup > p { max-width: none }
 #setup .parts { display: flex; flex-wrap: wrap }

@@ -79,7 +79,8 @@ def _ranking(reading: LoadedSuite) -> Iterator[str]:
 
 def _highlights(reading: LoadedSuite) -> Iterator[str]:
     found = highlights(reading)
-    yield from ("", "## Highlights", "")
+    if found.cards or found.others or reading.claims:
+        yield from ("", "## Highlights", "")
     for card in (*found.cards, *([Card(OTHERS, found.others)] if found.others else ())):
         yield f"- {_escape_markdown(card.name)}"
         yield from (f"  - {_headline(one)}" for one in card.figures)
