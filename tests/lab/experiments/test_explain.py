@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 
 import raycons
-from raycons.lab import Experiment, Explanation, load
+from raycons.lab import Experiment, Explanation, Node, load
 from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.explanations import recorder, sampling
 from raycons.lab.experiments.explanations.conditions import Conditions
@@ -121,9 +121,29 @@ def test_a_full_window(protocol: str) -> None:
     assert x.breakdown().network_ms.max() < 105  # the round trips of others are not its own
 
 
+class OneAtATime(Node):
+    def on_start(self) -> None:
+        self.waiting: list[Any] = []
+
+    def on_request(self, request: Any) -> None:
+        self.waiting.append(request)
+        if len(self.waiting) == 1:
+            self.send(self.peers[0], "copy")
+
+    def on_copy(self, sender: str) -> None:
+        self.send(sender, "copied")
+
+    def on_copied(self, sender: str) -> None:
+        self.reply(self.waiting.pop(0))
+        if self.waiting:
+            self.send(sender, "copy")
+
+
 def test_the_round_trips_of_earlier_operations_are_a_wait() -> None:
-    x = run("caspaxos", str, clients=["m1"] * 4, keys=1, read_share=0)
-    assert x.breakdown().network_ms.max() < 45
+    x = run(OneAtATime, str, clients=4)
+    last = x.breakdown().iloc[-1]
+    assert (last.network_ms, last.queue_ms) == pytest.approx((20, 60), abs=2)
+    assert longest(x) == ("queue", "room in the window at m1")
 
 
 @ALL
