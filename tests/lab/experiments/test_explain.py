@@ -143,7 +143,7 @@ def test_the_round_trips_of_earlier_operations_are_a_wait() -> None:
     x = run(OneAtATime, str, clients=4)
     last = x.breakdown().iloc[-1]
     assert (last.network_ms, last.queue_ms) == pytest.approx((20, 60), abs=2)
-    assert longest(x) == ("queue", "room in the window at m1")
+    assert longest(x) == ("queue", f"room in the window at {x.leader}")
 
 
 @ALL

@@ -52,4 +52,5 @@ def test_a_failed_breakdown_keeps_the_results(
 def test_on_ray(ray_session: None, tmp_path: Path) -> None:
     sweep(clients=1, out=tmp_path, **(SMALL | {"sync_ms": 60, "election_timeout_ms": 1000}))
     [result] = ResultStore(tmp_path).results()
-    assert max(median := result.breakdown["p50_ms"], key=median.__getitem__) == "disk"
+    median = result.breakdown["p50_ms"]
+    assert max(median, key=median.__getitem__) == "disk"
