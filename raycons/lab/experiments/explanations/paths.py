@@ -34,6 +34,8 @@ MIN_PART_S = 1e-9  # shorter ones are rounding errors
 HEARTBEAT_HOPS = 5  # records from the answer to a heartbeat back to its timer
 MAX_ATTEMPT_RECORDS = 200  # after the start of an operation, in which to look for its attempts
 
+Visit = tuple[Record, Record, int]  # an output, its trigger, and the number of later segments
+
 
 class Part(NamedTuple):
     """A part of an operation's latency."""
@@ -144,7 +146,7 @@ class _Walk:
     def _walk(self, output: Record, request: Record, *, is_strict: bool) -> list[Segment] | None:
         """The segments from an output back to the request. If strict, None instead of a wait."""
         segments: list[Segment] = []
-        visits: list[tuple[Record, Record, int]] = []  # output, trigger, and the segments until it
+        visits: list[Visit] = []
         while True:
             member, trigger = output.process, self._trigger(output, request)
             if member not in self._reached or trigger is None or _has_no_sender(trigger):
@@ -152,10 +154,11 @@ class _Walk:
             is_own = trigger is request or self._is_own(trigger)
             if is_strict and not is_own:
                 return None
-            here = [] if is_strict else [it for it in visits if it[0].process == member]
-            if output.action == SENT and any(it[0].topic == output.topic for it in here):
-                del visits[visits.index(here[-1]) :]
-                output, trigger, count = here[-1]
+            if cycle := _cycle(visits, output):
+                # The operation waited at the member of the cycle that it reached first.
+                output, trigger, count = min(
+                    reversed(cycle), key=lambda visit: self._reached[visit[0].process].at_s
+                )
                 del segments[count:]
                 is_own = False
             else:
@@ -228,6 +231,14 @@ class _Walk:
 
     def _name(self, process: int) -> str:
         return self._waits.name(process)
+
+
+def _cycle(visits: list[Visit], output: Record) -> list[Visit]:
+    """The visits since the same member sent a message of the same type; none if it has not."""
+    for place, (later, _, _) in enumerate(visits if output.action == SENT else ()):
+        if (later.process, later.topic) == (output.process, output.topic):
+            return visits[place:]
+    return []
 
 
 def _has_failed(request: Record, reply: Record) -> bool:
