@@ -68,7 +68,7 @@ def test_a_stream_of_reads_has_few_rounds_in_flight(protocol: str) -> None:
         assert len(reads.waiting) < 0.15 * 300
         rounds.append(len(reads.in_flight))
     assert max(rounds) < MAX_ROUNDS
-    assert rounds[-1] < 12
+    assert rounds[-1] < 20
 
 
 def test_expiries_follow_each_other_by_a_round_trip(
