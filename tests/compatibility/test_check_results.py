@@ -33,5 +33,7 @@ def test_the_result_of_a_variant_loads_and_displays(commit: str, tmp_path: Path)
     release, path = releases.check_out(commit, tmp_path / "release"), tmp_path / "result.pickle"
     releases.run(release, "tests.compatibility.variant_result", str(path))
     result, program = pickle.loads(path.read_bytes())
-    assert not result and program in str(result) and "svg" in result._repr_html_()
+    # The program now names the window of that release, which is no longer the default.
+    text = str(result).replace("max_inflight_messages=8, ", "")
+    assert not result and program in text and "svg" in result._repr_html_()
     assert pickle.loads(path.read_bytes())[0] == result

@@ -10,7 +10,7 @@ from random import Random
 import msgspec
 from msgspec.structs import replace
 
-from raycons.config import MemberSettings, RaftSettings, RegisterSettings, Roles
+from raycons.config import ADAPTIVE_WINDOW, MemberSettings, RaftSettings, RegisterSettings, Roles
 from raycons.lab.simulation.buggify import MULTIPAXOS_BENDS, MULTIPAXOS_POINTS, draw_rates
 from raycons.lab.simulation.byte_limits import draw_byte_limits
 from raycons.lab.simulation.environment.network import NetworkConditions
@@ -348,7 +348,7 @@ def _draw(random: Random) -> Scenario:
         raft=RaftSettings(
             election_timeout_s=election_s,
             heartbeat_interval_s=election_s * random.choice([0.2, 0.25, 0.4]),
-            max_inflight_messages=random.choice([1, 2, 8]),
+            max_inflight_messages=random.choice([1, 2, ADAPTIVE_WINDOW]),
             max_inflight_bytes=random.choice([1000, 8_000_000]),
             max_append_bytes=random.choice([1, 200, 2000, 1_000_000]),
             max_uncommitted_bytes=random.choice([3000, 64_000_000]),
