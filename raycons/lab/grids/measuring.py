@@ -182,7 +182,6 @@ class MeasuredExperiment(Experiment):
             measured,
             figures={**measured.figures, **cost},
             operations=self._describe(calls, start_s),
-            unanswered=Counter(self._locations[call.client] for call in calls if not call.ok),
             seconds=round(end_s - start_s, 3) if is_extended else None,
             leader=former_leader,
             new_leader=leader if "down" in self._load.case.parameters else None,

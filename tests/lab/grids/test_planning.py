@@ -182,6 +182,14 @@ def test_an_edited_variant_does_not_resume_old_rounds(tmp_path: Path) -> None:
     with pytest.raises(BadArgument, match="variant_code_digest"):
         measure(lambda *_: False)
 
+    # An earlier version may have computed another digest of the same class.
+    records = ResultStore(tmp_path)
+    suite = records.suite()
+    assert suite is not None
+    records.begin(replace(suite, environment=replace(suite.environment, raycons="old")))
+    assert measure(lambda *_: False) == 3
+    assert len(next(ResultStore(tmp_path / "raycons-old").results()).rounds) == 3
+
 
 def test_a_folder_holds_one_grid(tmp_path: Path) -> None:
     run(tmp_path, Meter(), plan_grid({}))

@@ -40,7 +40,7 @@ from raycons.lab.bench.suite.records import (
     Suite,
     Violation,
 )
-from raycons.lab.bench.suite.upgrading import is_upgrade, upgrade_folder
+from raycons.lab.bench.suite.upgrading import CODE_DIGESTS, is_upgrade, upgrade_folder
 
 # These must not change between the rounds of a suite, which would not be comparable.
 SAME_ENVIRONMENT = (
@@ -69,7 +69,6 @@ class Measurement(msgspec.Struct, frozen=True):
     corrected: tuple[str, ...] = ()
     new_leader: int | None = None
     seconds: float | None = None
-    unanswered: Mapping[int, int] = {}  # operations without a result, by their location's index
 
 
 class StandaloneCase(PlannedCase, frozen=True, kw_only=True):
@@ -119,11 +118,10 @@ def begin_suite(
     suite = msgspec.structs.replace(held, profile=plan.profile, cases=cases)
     try:
         if is_upgrade(held, environment):
-            suite = upgrade_folder(records, suite, environment)
+            suite = upgrade_folder(records, suite, plan, environment)
         records.begin(suite)
-        for (
-            planned
-        ) in plan.cases:  # a grid may have gained labels, a budget or an inapplicable axis
+        # A grid may have gained labels, a budget or an inapplicable axis.
+        for planned in plan.cases:
             if (result := records.result(planned.case.name)) and result.case != planned.case:
                 records.save(msgspec.structs.replace(result, case=planned.case))
     except OSError as error:
@@ -257,13 +255,12 @@ def _by_location(case: Case, measured: Measurement) -> dict[str, dict[str, float
             break
         start += step.samples
     samples, locations = measured.samples[start:end], measured.operations["location"][start:end]
-    found: dict[str, dict[str, float]] = {}
-    for number, name in enumerate(case.locations):
-        if len(part := samples[locations == number]):
-            found[name] = {"operations": len(part), **latency_measures(part)}
-            if number in measured.unanswered:
-                found[name]["unanswered"] = measured.unanswered[number]
-    return found
+    parts = {name: samples[locations == number] for number, name in enumerate(case.locations)}
+    return {
+        name: {"operations": len(part), **latency_measures(part)}
+        for name, part in parts.items()
+        if len(part)
+    }
 
 
 def _check_empty(records: ResultStore) -> None:
@@ -321,6 +318,8 @@ def _changes(
         if result is not None and (result.rounds or result.outcome):
             before = {**result.case.parameters, **result.settings}
             after = {**planned.case.parameters, **planned.settings}
+            if is_upgrade(held, environment):
+                after |= {name: before[name] for name in CODE_DIGESTS if name in before}
             for change in _differences(before, after):
                 yield f"{change} ({planned.case.name})"
 

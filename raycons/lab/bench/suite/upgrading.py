@@ -3,6 +3,9 @@
 A case keeps its rounds unless its measures have been corrected since. Otherwise it starts from
 scratch, so that no median mixes two definitions. The old results are first copied to a subfolder,
 which opens like any other sweep.
+
+Two versions can compute different digests of the same class. That looks like an edit, so those
+cases start from scratch, too.
 """
 
 import re
@@ -11,6 +14,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from raycons.lab.bench.suite.plan import Plan
 from raycons.lab.bench.suite.records import (
     EXPERIMENT_METHOD,
     GRID,
@@ -21,6 +25,8 @@ from raycons.lab.bench.suite.records import (
     Suite,
 )
 
+CODE_DIGESTS = ("node_code_digest", "variant_code_digest")  # among the settings of a case
+
 
 def is_upgrade(held: Suite, environment: Environment) -> bool:
     """Whether this is a sweep of an earlier version. A profile measures one version alone."""
@@ -29,13 +35,17 @@ def is_upgrade(held: Suite, environment: Environment) -> bool:
     )
 
 
-def upgrade_folder(records: ResultStore, held: Suite, environment: Environment) -> Suite:
+def upgrade_folder(
+    records: ResultStore, held: Suite, plan: Plan, environment: Environment
+) -> Suite:
     """Set the outdated cases aside; returns the suite to store. Raises OSError."""
     version = held.environment.raycons
     with records.lock():
         _copy_once(records.path, _copy_path(records, version))
-        for result in [*filter(_is_outdated, records.results())]:
-            records.remove(result.case.name)
+        for planned in plan.cases:
+            result = records.result(planned.case.name)
+            if result and (_is_outdated(result) or result.settings != planned.settings):
+                records.remove(result.case.name)
     kept = tuple(result.case.name for result in records.results() if result.rounds)
     inherited = {
         earlier: tuple(name for name in names if name in kept)
