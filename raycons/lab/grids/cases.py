@@ -162,7 +162,7 @@ def _built_in_setup(combination: Combination) -> Setup:
         _refuse(combination, for_logs, "CASPaxos")
     raft = combination.raft or Setup(shape).settings.raft
     timeout_ms = combination.election_timeout_ms
-    if combination.members and timeout_ms is None and shape.protocol in WITH_A_LOG:
+    if combination.members and timeout_ms is None:  # also CASPaxos, or labels would state it
         timeout_ms = wide_area_timeout_ms(raft, combination.rtt_ms)
     raft = raft_timing(raft, timeout_ms, combination.heartbeat_ms)
     shape = replace(shape, raft=raft)

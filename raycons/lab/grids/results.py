@@ -64,7 +64,10 @@ class Results:
         A setup has a `problem` instead of a rank if one of its cases failed, lost its quorum, left
         operations unanswered, has too few samples or is unfinished, or if its protocol is unsafe.
         """
-        frame = _pandas().DataFrame(ranking_rows(rankings(labeled(self._reading))))
+        pandas, rows = _pandas(), ranking_rows(rankings(labeled(self._reading)))
+        frame = pandas.DataFrame(rows)
+        for name in {"leader", "new_leader"}.intersection(frame):  # a sweep takes None, but not NaN
+            frame[name] = pandas.Series([row[name] for row in rows], dtype=object)
         return frame.astype({"rank": "Int64"}) if len(frame) else frame
 
     def to_pandas(self) -> Any:

@@ -90,6 +90,8 @@ def read_pairs(table: Any) -> Cells | None:
     >>> read_pairs([("ohio", "paris", 90)]), read_pairs([[0, 90], [90, 0]])
     ({('ohio', 'paris'): 90}, None)
     """
+    if getattr(getattr(table, "index", None), "nlevels", 1) == 2:  # as `groupby` leaves the places
+        table = table.reset_index(allow_duplicates=True)
     if hasattr(table, "to_numpy"):
         table = table.to_numpy()
     if hasattr(table, "tolist"):
@@ -212,7 +214,8 @@ def _read_frame(frame: Any) -> tuple[list[Any], list[list[Any]]]:
     if index != columns and (share_names or not is_in_order):
         raise BadArgument(
             f"rtt_ms has the rows {brief(index)}, but the columns {brief(columns)}: give each "
-            "member one label, and use it for both"
+            "member one label, and use it for both. For a list of pairs, select three columns: two"
+            " places and a time"
         )
     return index if any(isinstance(label, str) for label in index) else columns, _square(rows)
 

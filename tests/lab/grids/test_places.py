@@ -59,6 +59,7 @@ def medians(x: Experiment) -> Any:
     [
         np.array(PAIRS),
         pandas.DataFrame(PAIRS, columns=["source", "target", "ms"])[["ms", "source", "target"]],
+        pandas.DataFrame(PAIRS).groupby([0, 1], sort=False)[2].median(),
         [{"from": a, "to": b, "ms": ms} for a, b, ms in PAIRS],
         {(a, b): ms for a, b, ms in PAIRS},
         [*PAIRS[:-1], (" Tokyo", "sao_paulo", np.float32(260))],
@@ -73,6 +74,20 @@ def test_round_trips_can_be_pairs_in_any_spelling(table: Any) -> None:
     (planned,) = cases(rtt_ms=table)
     assert planned.case.labels == tuple(PLACES)
     assert planned.setup.rtt_ms == tuple(tuple(rtt(a, b) for b in PLACES) for a in PLACES)
+
+
+def test_the_default_timeout_does_not_tell_protocols_apart() -> None:
+    planned = cases(protocol=["raft", "caspaxos"], members=THREE)
+    assert [it.case.parameters["election_timeout_ms"] for it in planned] == [800, 800]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("processes")
+def test_each_row_of_a_ranking_can_be_run_again(tmp_path: Path) -> None:
+    ranking = simulated(["raft", "caspaxos", Primary], tmp_path).ranking()
+    assert {"transport", "storage", "election_timeout_ms"}.isdisjoint(ranking)
+    for _, row in ranking[ranking.protocol != "Primary"].iterrows():
+        assert len(cases(protocol=row.protocol, members=row.members, leader=row.leader)) == 1
 
 
 def test_spelling_counts_if_it_tells_places_apart() -> None:
@@ -91,6 +106,7 @@ def test_spelling_counts_if_it_tells_places_apart() -> None:
         ({"members": THREE, "rtt_ms": 20}, "table with their labels"),
         ({"members": THREE, "replicas": 5}, "a place for each of 5 members"),
         ({"members": THREE, "leader": "São Paulo"}, "a member that can lead"),
+        ({"rtt_ms": pandas.DataFrame(PAIRS, columns=[*"abc"]).assign(d=0)}, "three columns"),
         ({"down": "rome"}, "down has 'rome'"),
         ({"down": "ohio", "fault": "kill"}, "without a fault"),
         ({"locations": {"ohio": -1}}, "positive weights"),

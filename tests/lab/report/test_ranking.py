@@ -196,6 +196,15 @@ def test_the_worst_round_counts_if_chance_chose_the_new_leader(folder: Folder) -
     assert (row.worst_p99_ms, row.new_leader) == (400, "tokyo")
 
 
+def test_a_single_setup_is_still_held_against_its_budget(folder: Folder) -> None:
+    folder.add("Raft", [100] * 3)
+    folder.add("Raft", [100, 100, 320], down="ohio")
+    assert (
+        "The only setup is Raft: its worst p99 is 320 ms at tokyo when ohio is down, over the"
+        " budget of 300 ms."
+    ) in folder.page
+
+
 def test_workloads_are_ranked_apart(folder: Folder) -> None:
     for conflicts, ms in (0, 100), (1, 400):
         folder.add("Raft", [200] * 3, conflicts=conflicts)
@@ -246,7 +255,7 @@ def test_the_page_weights_locations_by_clients_and_leads_with_the_worst(folder: 
     folder.add("Raft", [11, 300, 605])
     summary = folder.results.report().summary.read_text()
     assert "**605 ms** median latency at tokyo, the slowest location" in summary
-    assert re.search(r"\| Raft \| 300 \| 605 \|", summary) and "Ranking" not in summary
+    assert re.search(r"\| Raft \| 300 \| 605 \|", summary)
     assert folder.results.to_pandas().p50_ms[0] == 11
     [curve] = re.findall(r'Distribution of latencies\. .*?class="line" d="([^"]*)', folder.page)
     points = np.array(re.findall(r"([\d.]+) ([\d.]+)", curve), float)

@@ -32,6 +32,7 @@ from raycons.util.formatting import format_duration, format_number
 SHOWN = 5  # rows, besides the best one of each protocol
 NAMES = {P99: "worst p99", THROUGHPUT: "throughput", FAILOVER: "median failover"}
 TIES = "setups within each other's noise share a rank"
+VERDICTS = {True: "within", False: "over", None: ""}  # the budget
 
 
 class Answer(NamedTuple):
@@ -44,8 +45,9 @@ class Answer(NamedTuple):
 
 
 def answers(reading: LoadedSuite) -> list[Answer]:
-    """An answer for each workload of a labeled grid; none if there is nothing to choose from."""
-    return [*map(_answer, rankings(reading))] if has_choice(reading) else []
+    """An answer for each workload of a labeled grid; none without a choice or a budget."""
+    has_budget = any(result.case.max_p99_ms for result in reading.results)
+    return [*map(_answer, rankings(reading))] if has_budget or has_choice(reading) else []
 
 
 def _answer(ranking: Ranking) -> Answer:
@@ -81,11 +83,14 @@ def _sentence(ranking: Ranking, label: str) -> str:
     if budget_ms := first.case.max_p99_ms:
         budget = f"the budget of {format_duration(budget_ms)}"
         holding = sum(bool(setup.within_budget) for setup in ranking.setups)
-        if holding:
+        if len(ranking.setups) == 1 and first.within_budget is not None:
+            words += f", {VERDICTS[first.within_budget]} {budget}"
+        elif holding:
             words += f", within {budget} ({holding} of {len(ranking.setups)} setups hold it)"
         elif first.within_budget is not None:
             words += f", so no setup is within {budget}"
-    return f"The best setup{among} is {label}{tied}: {words}."
+    which = "best" if ranking.setups[1:] else "only"
+    return f"The {which} setup{among} is {label}{tied}: {words}."
 
 
 def _value(score: Score | None, measure: str) -> str:
@@ -128,8 +133,7 @@ def _table(ranking: Ranking, labels: Sequence[str]) -> Table:
     caption = sentences(f"Best setups: {TIES}", rough_p99(results) * (measure == P99))
     head = heading(measure) if measure == THROUGHPUT else NAMES[measure]
     table = Table(caption.removesuffix("."), ["setup", head], rows)
-    verdicts = {True: "within", False: "over", None: ""}
-    budgets = [verdicts[it.within_budget] * (not it.problem) for it in setups]
+    budgets = [VERDICTS[it.within_budget] * (not it.problem) for it in setups]
     table = table.with_column("budget", budgets)
     table = table.with_column("weak point", [*map(_weakness, setups)])
     if any(map(lost_place, results)) or measure == THROUGHPUT:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from raycons.lab.bench.suite.records import OMITTED_DEFAULTS, Case
 from raycons.lab.report.analysis.ranking import FAILOVER, P99, Ranking, Score, Setup, lost_place
 from raycons.lab.report.analysis.searches import THROUGHPUT
-from raycons.lab.report.elements.formatting import Value, stored_case
+from raycons.lab.report.elements.formatting import Value, own_parameters, stored_case
 
 Row = dict[str, object]
 
@@ -14,7 +14,7 @@ Row = dict[str, object]
 def ranking_rows(rankings: Sequence[Ranking]) -> list[Row]:
     """One row per setup, with the parameters that tell the rows apart. All have the same keys."""
     setups = [(setup, ranking) for ranking in rankings for setup in ranking.setups]
-    given = [setup.case.parameters for setup, _ in setups]
+    given = [own_parameters(setup.case) for setup, _ in setups]
     names = dict.fromkeys(name for parameters in given for name in parameters)
     varied = [name for name in names if len({it.get(name) for it in given}) > 1]
     has_down = any(lost_place(result) for setup, _ in setups for result in setup.results)
