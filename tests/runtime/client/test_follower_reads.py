@@ -274,6 +274,22 @@ def test_a_read_that_began_before_the_outcome_became_unknown_settles_nothing(
     assert read(driver, "b")[1].level == ReadLevel.LINEARIZABLE
 
 
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_a_read_that_failed_settles_nothing(driver: Driver, is_alone: bool) -> None:
+    pending = driver.put("a")
+    driver.turn()
+    driver.core.cancel(pending)
+    driver.turn()
+    driver.get("old")
+    if not is_alone:
+        driver.core.tick(driver.now)
+    [(leader, old)] = driver.turn()
+    compacted = commands.Failed(commands.FailureCode.COMPACTED, 5, "")
+    driver.receive(leader, Answer(old.request, encode((compacted,))))
+    assert driver.results["old"] == compacted
+    assert read(driver, "b")[1].level == ReadLevel.LINEARIZABLE
+
+
 def test_a_revision_that_was_not_seen_is_read_at_the_leader(driver: Driver) -> None:
     query = commands.Range(b"a", revision=9)
     driver.core.read(query, SESSION, driver.now + 5, lambda result: None)

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from raycons.config import KIB
-from raycons.runtime.client.requests.follower_reads import ReadWatermark, newest_revision
+from raycons.runtime.client.requests.follower_reads import ReadWatermark
 from raycons.runtime.client.requests.routing import NO_MEMBER, Router
 from raycons.runtime.client.requests.session import Session
 from raycons.runtime.member.disk_space import frees_space
@@ -104,9 +104,7 @@ class DirectRead(msgspec.Struct, eq=False):
         except msgspec.DecodeError:
             return ()
         if len(results) == 1:
-            seen.observe_revision(newest_revision(results), now)
-            if self.doubts > seen.resolved:
-                seen.resolved = self.doubts
+            seen.observe_read(results, self.doubts, now)
             self.results = results
         return self.results
 

@@ -116,6 +116,15 @@ class ReadWatermark:
         if revision > self.revision:
             self.revision, self.at = revision, now
 
+    def observe_read(self, results: Sequence[Any], doubts: int, now: float) -> None:
+        """A linearizable read, which began after so many `doubts`, had these results."""
+        revision = newest_revision(results)
+        self.observe_revision(revision, now)
+        # A read that failed does not tell which revision the doubtful writes have.
+        resolves = revision or Failed not in map(type, results)
+        if resolves and doubts > self.resolved:
+            self.resolved = doubts
+
     def note_error(self, error: object) -> None:
         """If `error` leaves the outcome of a write open, the next session read is linearizable."""
         if isinstance(error, OutcomeUnknown):

@@ -280,8 +280,7 @@ class ReplyHandler:
         sent_at = self._attempts.sent_at[answer.request]
         if call.member is None:  # it was linearizable
             self._routing.note_latency(sent_at, now)
-            if call.doubts > seen.resolved:
-                seen.resolved = call.doubts
+            seen.observe_read(results, call.doubts, now)
         elif type(call) is SessionReadBatch and self._is_too_old(call, revision):
             text = f"it answered as of revision {revision}, before {call.revision}"
             self.refused(
@@ -301,7 +300,7 @@ class ReplyHandler:
             if answer.request != call.latest:
                 self._read_router.extend_timeout(now)
             results = [StaleResult(result, answer.lag_s) for result in results]
-        seen.observe_revision(revision, now)
+            seen.observe_revision(revision, now)
         asked = call.operations
         if 0 < len(results) < len(asked) and not _is_failed(results):
             # The answer had no room for the others, so ask them again at once.
