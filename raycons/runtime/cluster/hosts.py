@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from raycons.config import SMALL_WINDOW
 from raycons.errors import ClusterError, StoreError, StoreFormatMismatch, StoreLocked
 from raycons.runtime.cluster.markers import (
     ClusterMarker,
@@ -39,6 +40,7 @@ from raycons.runtime.cluster.store_holders import (
 )
 from raycons.runtime.green_threads import Executor
 from raycons.runtime.member.ray_support.lookup import call_in_thread, ray_connection_id
+from raycons.runtime.member.spec import FIXED_WINDOW, with_default_window
 from raycons.runtime.store import directory
 from raycons.runtime.store.clones import has_stores, host_id_location, renew_host_id
 from raycons.runtime.store.free_space import why_unwritable
@@ -198,12 +200,16 @@ def _open_for_removal(root: Path, cluster: str, id: int) -> directory.MemberDire
 
 def encode_settings(settings: ClusterSettings) -> bytes:
     """Settings in the form in which they are stored beside a store."""
-    return msgspec.json.encode(settings)
+    fields = msgspec.structs.asdict(settings)
+    if settings.raft.max_inflight_messages == SMALL_WINDOW:
+        fields[FIXED_WINDOW] = True
+    return msgspec.json.encode(fields)
 
 
 def decode_settings(raw: bytes) -> ClusterSettings:
     """The inverse of `encode_settings`; raises msgspec.MsgspecError."""
-    return msgspec.json.decode(raw, type=ClusterSettings)
+    settings = msgspec.json.decode(raw, type=ClusterSettings)
+    return msgspec.structs.replace(settings, raft=with_default_window(settings.raft, raw))
 
 
 async def on_every_node(function: Callable[..., Any], arguments: Sequence[Any]) -> dict[str, Any]:

@@ -281,7 +281,7 @@ async def _start(
             )
         except ray.exceptions.RayTaskError as error:
             if _WINDOW_OF_0_10 in str(error.cause):
-                # That cluster has its release's default, and so may its supervisor.
+                # During a rolling upgrade, a supervisor of 0.10.0 compares with its own default.
                 raft = replace(settings.raft, max_inflight_messages=SMALL_WINDOW)
                 settings = replace(settings, raft=raft)
                 return await _start(supervisor, settings, deadline - clock(), asked)

@@ -11,7 +11,7 @@ import msgspec
 
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.errors import ClusterError, MembersMissing
-from raycons.runtime.cluster.hosts import encode_settings, write_markers
+from raycons.runtime.cluster.hosts import decode_settings, encode_settings, write_markers
 from raycons.runtime.cluster.markers import ClusterMarker
 from raycons.runtime.cluster.naming import running_members
 from raycons.runtime.cluster.settings import ClusterSettings
@@ -404,5 +404,5 @@ def cluster_spec_of(name: str, introduction: MemberInfo) -> ClusterSpec:
         name=name,
         uuid=introduction.uuid,
         secret=introduction.secret,
-        settings=msgspec.json.decode(introduction.settings, type=ClusterSettings),
+        settings=decode_settings(introduction.settings),
     )

@@ -5,9 +5,11 @@ import enum
 import msgspec
 
 from raycons.charts.events import Event
-from raycons.config import MemberSettings, RaftSettings
+from raycons.config import ADAPTIVE_WINDOW, SMALL_WINDOW, MemberSettings, RaftSettings
 from raycons.consensus.configuration import Duty
 from raycons.runtime.transport.contract import PeerId
+
+FIXED_WINDOW = "fixed_window"  # a key of the encoded settings: see `with_default_window`
 
 
 class MemberState(enum.StrEnum):
@@ -43,7 +45,7 @@ class MemberSpec(msgspec.Struct, frozen=True, kw_only=True):
     fault_injection: bool
     raft: RaftSettings
     member: MemberSettings
-    settings: bytes  # the cluster's settings, encoded; members only store them
+    settings: bytes  # the cluster's settings, encoded; members store them
     runner: bytes = b""  # see `ClusterSettings`
     state_machine: bool = False  # likewise
 
@@ -73,6 +75,17 @@ class TraceEvents(msgspec.Struct, frozen=True):
 
     began_s: float  # when its process started, in seconds since 1970, like all times here
     events: tuple[Event, ...]
+
+
+def with_default_window(raft: RaftSettings, encoded_settings: bytes) -> RaftSettings:
+    """`raft`, with the default window in place of the one that 0.10.0 and earlier stored.
+
+    Their default was a fixed `SMALL_WINDOW`. If a user chooses that now, the settings say so.
+    """
+    is_chosen = f'"{FIXED_WINDOW}":true'.encode() in encoded_settings
+    if raft.max_inflight_messages != SMALL_WINDOW or is_chosen:
+        return raft
+    return msgspec.structs.replace(raft, max_inflight_messages=ADAPTIVE_WINDOW)
 
 
 def with_run(uuid: str, run: int) -> str:

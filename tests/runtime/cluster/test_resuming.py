@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 import raycons
@@ -68,6 +69,17 @@ def test_a_start_without_settings_takes_what_there_is(stopped: Path) -> None:
     settings = resume()
     assert (settings.replicas, settings.reads, settings.repair_grace_s) == (5, "lease", 7.0)
     assert settings.path == str(stopped)
+
+
+def test_the_default_window_of_an_earlier_release_grows_but_a_chosen_one_does_not(
+    stopped: Path,
+) -> None:
+    file = stopped / "prod/replica-1/settings.json"
+    fixed = raycons.RaftSettings(election_timeout_s=2.0, max_inflight_messages=8)
+    file.write_bytes(msgspec.json.encode(ClusterSettings(raft=fixed)))  # as 0.10.0 wrote it
+    assert resume().raft == raycons.RaftSettings(election_timeout_s=2.0)
+    file.write_bytes(hosts.encode_settings(resume(raft=fixed)))
+    assert resume().raft == fixed
 
 
 def test_requested_settings_are_adopted_or_refused(stopped: Path) -> None:

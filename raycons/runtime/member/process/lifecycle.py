@@ -42,7 +42,13 @@ from raycons.runtime.member.ray_support.broken_calls import fail_broken_calls_at
 from raycons.runtime.member.serving.applier import OutdatedRelease
 from raycons.runtime.member.serving.archiving import Link
 from raycons.runtime.member.shell import EngineRunner
-from raycons.runtime.member.spec import MemberInfo, MemberSpec, MemberState, TraceEvents
+from raycons.runtime.member.spec import (
+    MemberInfo,
+    MemberSpec,
+    MemberState,
+    TraceEvents,
+    with_default_window,
+)
 from raycons.runtime.member.storage.layout import (
     EMPTY,
     FIRST_GENERATION,
@@ -236,7 +242,7 @@ class MemberProcess:
             greeting=greeting,
             store=store,
             make_machine=self._make_machine,
-            raft=spec.raft,
+            raft=with_default_window(spec.raft, spec.settings),  # Ray keeps an earlier `spec`
             member=spec.member,
             durable_store=spec.storage == "disk",
             failed=self._failed,
