@@ -170,6 +170,15 @@ def test_an_unsafe_or_unfinished_setup_never_wins(folder: Folder) -> None:
     assert ranking.protocol.tolist() == ["Slow", "Unsafe", "Stopped", "Short"]
     assert ranking.problem[1:].tolist() == ["not linearizable", "unfinished", "unfinished"]
     assert ranking.within_budget.tolist() == [True, False, False, False]
+    assert "(not linearizable): not linearizable" not in re.sub("<.*?>", "", folder.page)
+
+
+def test_an_interrupted_sweep_does_not_rule_out_the_setups_that_are_missing(folder: Folder) -> None:
+    folder.records.remove(folder.add("Fast", [50] * 3))
+    folder.add("Slow", [400] * 3)
+    folder.add("Slower", [500] * 3)
+    sentence = "The best setup so far is Slow: its worst p99 is 400 ms at ohio, over the budget"
+    assert sentence in folder.page
 
 
 def test_setups_within_the_noise_tie(folder: Folder) -> None:

@@ -27,6 +27,7 @@ WORKLOAD = (
     "processes", RATE, "max_p99_ms", "locations", "rtt_ms", "jitter_ms", "sync_ms",
 )  # fmt: skip
 FAILURES = ("down", "fault")
+UNFINISHED = "unfinished"
 
 
 class Score(NamedTuple):
@@ -75,6 +76,7 @@ class Ranking(NamedTuple):
     workload: dict[str, Value]  # what distinguishes it from the other workloads
     measure: str
     setups: list[Setup]
+    is_final: bool  # False if rounds are missing, which may show a better setup
 
     @property
     def best_by_protocol(self) -> list[Setup]:
@@ -113,7 +115,8 @@ def rankings(reading: LoadedSuite) -> list[Ranking]:
         ]
         given = {**stored_case(rows[0].case).parameters, **rows[0].case.parameters}
         workload = {name: given[name] for name in varied if name in given}
-        found.append(Ranking(workload, measure, [*_ranked(rows, measure)]))
+        is_final = not unmeasured and all(row.problem != UNFINISHED for row in rows)
+        found.append(Ranking(workload, measure, [*_ranked(rows, measure)], is_final))
     return found
 
 
@@ -177,7 +180,7 @@ def _setup(
         return Setup(case, results, scores, worst, *problems[0])
     lacks_rounds = any(len(it.rounds) < planned.get(it.case.name, 0) for it in results)
     is_unfinished = lacks_rounds or _lacks_cases(stored_case(first), unmeasured)
-    return Setup(case, results, scores, worst, "unfinished" * is_unfinished, None)
+    return Setup(case, results, scores, worst, UNFINISHED * is_unfinished, None)
 
 
 def _score(result: Result, figure: str, location: str = "") -> Iterator[Score]:

@@ -15,6 +15,7 @@ from raycons.lab.report.analysis.ranking import (
     rankings,
 )
 from raycons.lab.report.analysis.searches import THROUGHPUT
+from raycons.lab.report.analysis.violations import MARK
 from raycons.lab.report.content.latencies import location_picture, rough_p99
 from raycons.lab.report.elements.formatting import (
     common_and_distinct,
@@ -80,17 +81,22 @@ def _sentence(ranking: Ranking, label: str) -> str:
     tied = f" (tied with {ties} other{'s' * (ties > 1)})" * bool(ties)
     value = f"its {NAMES[ranking.measure]} is {_value(first.worst, ranking.measure)}"
     words = " ".join(filter(None, [value, _weak_point(first.worst)]))
-    if budget_ms := first.case.max_p99_ms:
-        budget = f"the budget of {format_duration(budget_ms)}"
-        holding = sum(bool(setup.within_budget) for setup in ranking.setups)
-        if len(ranking.setups) == 1 and first.within_budget is not None:
-            words += f", {VERDICTS[first.within_budget]} {budget}"
-        elif holding:
-            words += f", within {budget} ({holding} of {len(ranking.setups)} setups hold it)"
-        elif first.within_budget is not None:
-            words += f", so no setup is within {budget}"
-    which = "best" if ranking.setups[1:] else "only"
-    return f"The {which} setup{among} is {label}{tied}: {words}."
+    which = "best setup" if ranking.setups[1:] else "only setup"
+    which += " so far" * (not ranking.is_final)
+    return f"The {which}{among} is {label}{tied}: {words}{_verdict(ranking)}."
+
+
+def _verdict(ranking: Ranking) -> str:
+    """The end of the sentence: what the best setup means for the budget."""
+    first, count = ranking.setups[0], len(ranking.setups)
+    if first.case.max_p99_ms is None or first.within_budget is None:
+        return ""
+    budget = f"the budget of {format_duration(first.case.max_p99_ms)}"
+    if count == 1 or not ranking.is_final:
+        return f", {VERDICTS[first.within_budget]} {budget}"
+    if holding := sum(bool(setup.within_budget) for setup in ranking.setups):
+        return f", within {budget} ({holding} of {count} setups hold it)"
+    return f", so no setup is within {budget}"
 
 
 def _value(score: Score | None, measure: str) -> str:
@@ -159,7 +165,9 @@ def _picture(ranking: Ranking, names: Sequence[str]) -> Picture:
     budget_ms, places = best[0].case.max_p99_ms, best[0].case.locations
     title = f"{NAMES[measure].capitalize()} of each protocol's best setup"
     note = " ".join(
-        f"{name}: {_problem(it)}." for name, it in zip(names, best, strict=True) if it.problem
+        f"{name}: {_problem(it)}."
+        for name, it in zip(names, best, strict=True)
+        if it.problem and not MARK.search(name)
     )
     if measure == P99 and places:
         series = [
