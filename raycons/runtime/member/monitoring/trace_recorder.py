@@ -1,5 +1,6 @@
 """Records the messages, requests, syncs and role changes of a replica for tracing."""
 
+from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -13,6 +14,7 @@ from raycons.runtime.member.monitoring.message_text import (
 )
 
 MAX_MESSAGES_PER_POLL = 200  # the most messages in one answer; a busy member has thousands
+MAX_EXTRA_PER_KIND = 50  # of a `Node`'s messages, beyond the limit
 _OF_A_TURN = (Kind.SENT, Kind.REPLY, Kind.SYNC)
 TURN_S = 0.0005  # the approximate time from a decision to its messages
 
@@ -62,6 +64,7 @@ class TraceRecorder:
         self._most_messages = float("inf")
         self._events: list[Event] = []
         self._messages = 0
+        self._extra: Counter[str] = Counter()  # a `Node`'s messages beyond the limit, by kind
         self._local_io = 0  # it has its own limit, so that it displaces no messages
         self._asked_sync = self._synced = 0
         self._has_sync_event = False  # for the start of the latest sync
@@ -78,12 +81,18 @@ class TraceRecorder:
     def _message(self, kind: Kind, peer: ReplicaId, message: Any) -> None:
         self._messages += 1
         most = self._most_messages
-        # A sample must not miss the few messages that decide an election.
-        if self._messages <= most or (most and type(message) in ELECTION_MESSAGES):
+        if self._messages <= most or (most and self._may_decide_election(message)):
             words = self._describe(message)
             self._events.append(
                 Event(self._clock(), self._name, kind, words, "", member_label(peer))
             )
+
+    def _may_decide_election(self, message: Any) -> bool:
+        """A sample must not miss these few. For a `Node`, they could be of any rare kind."""
+        if (kind := getattr(message, "kind", None)) is None:
+            return type(message) in ELECTION_MESSAGES
+        self._extra[kind] += 1
+        return self._extra[kind] <= MAX_EXTRA_PER_KIND
 
     def requested(self, client: int, message: Any) -> None:
         """Record a message from a client, if it is a request."""
@@ -170,5 +179,6 @@ class TraceRecorder:
         """Remove and return the events; `most_messages` limits the messages until the next call."""
         events, self._events = self._events, []
         self._messages = self._local_io = 0
+        self._extra.clear()
         self._most_messages = most_messages
         return events
