@@ -80,30 +80,26 @@ def _spans(events: Sequence[Event], end_s: float) -> list[RoleSpan]:
 
 def outages(events: Sequence[Event], end_s: float) -> list[Outage]:
     """All outages, in the order of their start."""
-    found: list[Outage] = []
-    open_: dict[str, int] = {}
-    for event in events:
-        if event.kind in (Kind.CUT, Kind.HEALED, Kind.CRASHED) and event.actor in open_:
-            place = open_.pop(event.actor)
-            found[place] = found[place]._replace(end_s=event.at_s)
-        if event.kind is Kind.CUT:  # which can follow another: a member resumes in a partition
-            open_[event.actor] = len(found)
-            found.append(Outage(event.actor, event.at_s, end_s, event.text))
-    return found
+    return _periods(events, end_s, Kind.CUT, Kind.HEALED, Kind.CRASHED)
 
 
 def disk_spans(events: Sequence[Event], end_s: float) -> list[Outage]:
     """The times in which a disk was slow, and those of its syncs, which have the text `SYNC`."""
+    syncs = _periods(events, end_s, Kind.SYNC, Kind.SYNCED, Kind.CRASHED)
+    return [*_periods(events, end_s, Kind.DISK), *syncs]
+
+
+def _periods(events: Sequence[Event], end_s: float, start: Kind, *ends: Kind) -> list[Outage]:
+    """Each start also ends the member's previous period: it can resume in a partition."""
     found: list[Outage] = []
-    open_: dict[tuple[str, bool], int] = {}
+    open_: dict[str, int] = {}
     for event in events:
-        if event.kind in (Kind.DISK, Kind.SYNC, Kind.SYNCED, Kind.CRASHED):
-            key = event.actor, event.kind is Kind.DISK
-            if (place := open_.pop(key, None)) is not None:
-                found[place] = found[place]._replace(end_s=event.at_s)
-            if event.kind is Kind.SYNC or (event.kind is Kind.DISK and event.text):
-                open_[key] = len(found)
-                found.append(Outage(event.actor, event.at_s, end_s, event.words))
+        if (event.kind is start or event.kind in ends) and event.actor in open_:
+            place = open_.pop(event.actor)
+            found[place] = found[place]._replace(end_s=event.at_s)
+        if event.kind is start and (event.text or start is not Kind.DISK):
+            open_[event.actor] = len(found)
+            found.append(Outage(event.actor, event.at_s, end_s, event.words))
     return found
 
 
