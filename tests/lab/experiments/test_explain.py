@@ -14,6 +14,7 @@ import numpy as np
 import pytest
 
 import raycons
+from raycons.charts.events import Event, Kind
 from raycons.lab import Experiment, Explanation, Node, load
 from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.explanations import recorder, sampling
@@ -121,6 +122,32 @@ def test_a_full_window(protocol: str) -> None:
     assert x.breakdown().network_ms.max() < 105  # the round trips of others are not its own
 
 
+class Batches(Node):
+    def on_start(self) -> None:
+        self.waiting: list[Any] = []
+        self.set_timer("flush", 0.004)
+
+    def on_request(self, request: Any) -> None:
+        self.waiting.append(request)
+
+    def on_flush(self) -> None:
+        self.send(self.peers[0], "copy", requests=self.waiting)
+        self.on_start()
+
+    def on_copy(self, sender: str, requests: list[Any]) -> None:
+        self.send(sender, "copied", requests=requests)
+
+    def on_copied(self, sender: str, requests: list[Any]) -> None:
+        for request in requests:
+            self.reply(request)
+
+
+def test_a_timer_that_spaces_messages_is_no_full_window() -> None:
+    text = str(slowest(run(Batches, str, 0.05, replicas=2)))
+    assert "queue       next batch at m" in text
+    assert "window" not in text
+
+
 class OneAtATime(Node):
     def on_start(self) -> None:
         self.waiting: list[Any] = []
@@ -166,6 +193,41 @@ def test_a_lost_message(protocol: Any) -> None:
 def test_an_election(protocol: Any) -> None:
     x = run(protocol, lambda x: x.pause(x.leader), 1.0, read_share=1)
     assert longest(x) == ("timeout", f"election timeout at {x.leader}")
+
+
+@WITH_A_LOG
+@pytest.mark.parametrize(
+    ("step", "expected"),
+    [
+        (lambda x: x.transfer("m2"), "transfer of the leadership to {}"),
+        (lambda x: x.kill(x.leader), "{} notices the loss of the leader"),
+    ],
+)
+@pytest.mark.slow
+def test_no_election_timeout_is_named_if_none_expired(
+    protocol: str, step: Callable[[Experiment], object], expected: str
+) -> None:
+    x = run(protocol, step, clients=2)
+    assert expected.format(x.leader) in [part.description for part in slowest(x).parts]
+
+
+def test_an_operation_that_begins_in_a_pre_vote_waits_for_no_timeout() -> None:
+    roles = enumerate(["follower", "pre-candidate", "candidate", "leader"])
+    conditions = Conditions([Event(at_s, "m2", Kind.ROLE, role) for at_s, role in roles], {})
+    assert next(conditions.election(0.5, 4)) == (0.5, "election timeout at m2")
+    assert next(conditions.election(1.5, 4)) == (1.5, "election of m2")
+
+
+@pytest.mark.slow
+def test_an_election_that_ends_while_the_retry_is_on_its_way() -> None:
+    regions = [("ohio", "paris", 90), ("ohio", "tokyo", 130), ("paris", "tokyo", 220)]
+    with Experiment("multipaxos", rtt_ms=regions, clients=["ohio", "tokyo"], sync_ms=3) as x:
+        x.run(1)
+        x.kill(x.leader)
+        x.run(1)
+    parts = {part.description: part.duration_ms for part in slowest(x).parts}
+    assert parts["election of paris"] > 300
+    assert parts["write request, client in tokyo to paris"] == pytest.approx(110, abs=1)
 
 
 @ALL

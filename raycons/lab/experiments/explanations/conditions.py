@@ -1,17 +1,24 @@
 """The pauses, crashes, cuts and elections at each time of an experiment."""
 
+import math
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from operator import attrgetter
 
 from raycons.charts.events import Event, Kind
+from raycons.lab.bench.measures import CAMPAIGNING
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.trace.spans import PAUSED
 
 DOWN = "down"
 _AT = attrgetter("at_s")
 _STATES = (Kind.CRASHED, Kind.RESTARTED, Kind.CUT, Kind.HEALED)
+_TIMEOUT = "election timeout at {}"
+_BEFORE_CAMPAIGN = {  # by the reason of a campaign that no election timeout has started
+    "campaigning, asked by the leader": "transfer of the leadership to {}",
+    "leader's connection dropped": "{} notices the loss of the leader",
+}
 
 
 class Conditions:
@@ -71,10 +78,15 @@ class Conditions:
     def election(self, start_s: float, end_s: float) -> Iterator[tuple[float, str]]:
         """The start and the name of each phase of the last election that ended in this period."""
         roles = self.roles(start_s, end_s)
-        if won := next((it for it in reversed(roles) if it.role == "leader"), None):
-            name = self.name(won.actor)
-            campaign = next(it for it in roles if it.actor == won.actor and it.role != "follower")
-            if campaign is not won:
-                yield start_s, f"election timeout at {name}"
-            yield start_s if campaign is won else campaign.at_s, f"election of {name}"
-            yield won.at_s, "retry with the new leader"
+        won = next((it for it in reversed(roles) if it.role == "leader"), None)
+        if won is None:
+            return
+        name = self.name(won.actor)
+        campaign = next(it for it in roles if it.actor == won.actor and it.role != "follower")
+        earlier = (it for it in reversed(self.roles(-math.inf, start_s)) if it.actor == won.actor)
+        if campaign is won or next(earlier, won).role in CAMPAIGNING:
+            yield start_s, f"election of {name}"
+        else:
+            yield start_s, _BEFORE_CAMPAIGN.get(campaign.reason, _TIMEOUT).format(name)
+            yield campaign.at_s, f"election of {name}"
+        yield won.at_s, "retry with the new leader"

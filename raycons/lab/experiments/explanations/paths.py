@@ -20,6 +20,7 @@ from raycons.lab.experiments.explanations.conditions import Conditions
 from raycons.lab.experiments.explanations.graph import Graph, Record, descendants
 from raycons.lab.experiments.explanations.recorder import RECEIVED, SENT, Recording
 from raycons.lab.experiments.explanations.waits import (
+    CLIENT_TURN_S,
     DISK,
     NETWORK,
     PROCESSING,
@@ -95,6 +96,8 @@ class _Walk:
             return [Segment(call.start_s, UNKNOWN, "not recorded")]
         began = records[0]
         late = Segment(call.start_s, QUEUE, "the client is behind schedule")
+        if began.at_s - call.start_s < CLIENT_TURN_S:
+            late = Segment(call.start_s, PROCESSING, "in the client")
         if not call.ok:
             return [late, *self._unanswered(call, began, end_s)]
         ends = [it for it in records if it.action == actions.ENDED and it.at_s <= end_s]
@@ -110,7 +113,7 @@ class _Walk:
             at_members = self._walk(reply.causes[0], request.effects[0], is_strict=False)
         return [
             late,
-            *self._waits.at_client(began, request.at_s, failed),
+            *self._waits.at_client(began, request, failed),
             *self._transit(request.effects[0]),
             *reversed(at_members or ()),
             *self._transit(reply),
@@ -134,7 +137,7 @@ class _Walk:
                 refused += [request] * request.was_refused
                 continue
             cause, text = self._waits.unanswered(request, end_s)
-            segments = self._waits.at_client(began, request.at_s, refused)
+            segments = self._waits.at_client(began, request, refused)
             last = request
             if request.effects and request.effects[0].at_s <= end_s:
                 segments += self._transit(last := request.effects[0])

@@ -48,7 +48,7 @@ class Waits:
 
     def _reason(self, since: Record, trigger: Record, output: Record) -> tuple[str, str]:
         here = self.name(since.process)
-        window = "next round of reads" if since.topic == "read" else "room in the window"
+        reads = "next round of reads" if since.topic == "read" else ""
         if output.peer > 0 and (lost := self._first_lost(output, since.at_s, trigger.at_s)):
             way = f"{self.name(lost.process)} to {self.name(lost.peer)}"
             return TIMEOUT, f"retry after the loss of {lost.text}, {way}"
@@ -64,14 +64,14 @@ class Waits:
             return QUEUE, f"earlier sync at {here}"
         if trigger.action == RECEIVED:
             if (asked := _question(trigger)) and asked.topic == output.topic:
-                return QUEUE, f"{window} at {here}"
+                return QUEUE, f"{reads or 'room in the window'} at {here}"
             sender = self.name(trigger.peer) if trigger.peer > 0 else "another client"
             return QUEUE, f"{here} waits for {trigger.text} from {sender}"
         timer = f"timer {trigger.key!r} at {here}" if trigger.key else f"timer at {here}"
         if sent or (output.peer > 0 and since.peer > 0 and _question(since)):
             return TIMEOUT, f"retry after a {timer}"
         if self._follows_closely(output, since):  # the timer spaces the messages
-            return QUEUE, f"{window} at {here}"
+            return QUEUE, f"{reads or 'next batch'} at {here}"
         return TIMEOUT, timer
 
     def _syncs_throughout(self, since: Record, trigger: Record) -> bool:
@@ -105,13 +105,14 @@ class Waits:
         phases = self._conditions.election(start_s, end_s)
         return [Segment(at_s, TIMEOUT, text) for at_s, text in phases]
 
-    def at_client(self, began: Record, end_s: float, failed: list[Record]) -> list[Segment]:
-        """The wait before the request leaves at `end_s`, after these failed attempts."""
-        start_s = began.at_s
+    def at_client(self, began: Record, request: Record, failed: list[Record]) -> list[Segment]:
+        """The wait before the request leaves, after these failed attempts."""
+        start_s, end_s = began.at_s, request.at_s
         if not failed and end_s - start_s < CLIENT_TURN_S:
             return [Segment(start_s, PROCESSING, "in the client")]
-        if election := self._election(start_s, end_s):
-            return election
+        # On a long link, the election can end while the request is on its way to the winner.
+        if election := self._election(start_s, (request.effects or [request])[0].at_s):
+            return [election[0], *(it for it in election[1:] if it.start_s < end_s)]
         if failed:
             outcome = "a refusal by" if failed[-1].was_refused else "no answer from"
             return [
