@@ -86,6 +86,11 @@ def test_the_queue_at_an_overloaded_peer_does_not_feed_on_itself() -> None:
     assert max(in_flight(measured(0.05), 0.05, 0.003, 0.0)) <= 2 * (50 + SMALL_WINDOW * 3)
 
 
+@pytest.mark.parametrize("work_s", [0.003, 0.01, 0.05])
+def test_a_near_peer_that_is_slow_at_each_message_gets_few(work_s: float) -> None:
+    assert max(in_flight(measured(0.0002), 0.0002, work_s, 0.0)) <= 5 * SMALL_WINDOW
+
+
 def test_an_overdue_answer_makes_room_for_one_message_in_a_grown_window() -> None:
     window = measured(0.1)
     fill(window)

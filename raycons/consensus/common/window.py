@@ -4,13 +4,14 @@ Entries that wait for a full window leave together, so a slow peer gets few, ful
 long link, however, a small window is full although the peer keeps up, and writes wait for up to a
 second round trip. So by default, the window of a distant peer also admits whatever the leader sends
 within two round trips, up to the limit in bytes. A peer that takes longer than that to answer is
-slow rather than distant, and gets the small window until it answers in time again.
+slow rather than distant, and gets the small window. A busy peer looks distant, too, because
+heartbeats wait behind its entries. So after a late answer, the window grows only by one message for
+each answer in time, as in TCP's slow start.
 """
 
 from collections import deque
 
 from raycons.config import ADAPTIVE_WINDOW, SMALL_WINDOW, RaftSettings
-from raycons.consensus.contract import NEVER
 from raycons.consensus.quorum import Index
 
 DISTANT_S = 0.008  # below this round trip, the small window admits a message per millisecond
@@ -22,7 +23,7 @@ class InflightWindow:
     """The unacknowledged messages to one peer, and their limits."""
 
     __slots__ = (
-        "_adapts", "_latency_s", "_max_bytes", "_max_messages", "_round_trips_s", "_span_s",
+        "_adapts", "_limit", "_max_bytes", "_max_messages", "_round_trips_s", "_span_s",
         "distance_s", "messages", "size_bytes",
     )  # fmt: skip
 
@@ -35,7 +36,7 @@ class InflightWindow:
         self._max_bytes = settings.max_inflight_bytes
         self._round_trips_s: deque[float] = deque(maxlen=SAMPLES)
         self._span_s = 0.0  # the window grows while its oldest message is younger than this
-        self._latency_s = 0.0  # of the last answer, which must not have taken longer either
+        self._limit = ADAPTIVE_WINDOW  # and up to so many messages
 
     def has_room(self, now: float) -> bool:
         """Whether the leader may send another message."""
@@ -43,7 +44,7 @@ class InflightWindow:
             return False
         if len(self.messages) < self._max_messages:
             return True
-        return max(self._latency_s, now - self.messages[0][2]) < self._span_s
+        return len(self.messages) < self._limit and now - self.messages[0][2] < self._span_s
 
     def add(self, last: Index, size_bytes: int, now: float) -> None:
         """The leader sent entries up to `last`."""
@@ -56,7 +57,10 @@ class InflightWindow:
         while messages and messages[0][0] <= index:
             _, size_bytes, sent_at = messages.popleft()
             self.size_bytes -= size_bytes
-            self._latency_s = now - sent_at
+            if now - sent_at < self._span_s:
+                self._limit += 1
+            elif self.distance_s:
+                self._limit = len(messages)
 
     def note_round_trip(self, rtt_s: float) -> None:
         """The peer echoed a heartbeat after this time."""
@@ -67,11 +71,13 @@ class InflightWindow:
             self.distance_s = min(self._round_trips_s)
             grows = self._adapts and self.distance_s >= DISTANT_S
             self._span_s = ROUND_TRIPS * self.distance_s if grows else 0.0
+            if not self.messages:
+                self._limit = ADAPTIVE_WINDOW
 
     def make_room(self, now: float) -> None:
         """An answer is overdue: if the window is full, drop its oldest messages."""
         if not self.has_room(now):
-            self._latency_s = NEVER
+            self._limit = 0
             for _ in range(max(1, len(self.messages) + 1 - self._max_messages)):
                 self.size_bytes -= self.messages.popleft()[1]
 
