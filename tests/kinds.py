@@ -6,15 +6,18 @@
     pure            neither        use threads, files and sockets; a process fails it
 
 Each kind is a marker, so `pytest -m pure` selects one. `make test` runs those marked `quick`: the
-pure tests that are not `slow`, and the scenarios that are marked by hand.
+pure tests that are not `slow`, and the scenarios that are marked by hand. Of a test that is marked
+`sampled(n)`, all cases but the same n are `long`.
 """
 
 import os
 import sys
+from collections import defaultdict
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from multiprocessing import util
 from typing import Any, Literal
+from zlib import crc32
 
 import pytest
 
@@ -62,11 +65,23 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    _sample_cases(items)
     items.sort(key=lambda item: KINDS.index(kind(item)))
     for item in items:
         item.add_marker(kind(item))
         if kind(item) == "pure" and not item.get_closest_marker("slow"):
             item.add_marker("quick")
+
+
+def _sample_cases(items: list[pytest.Item]) -> None:
+    """Choose by a hash, because every n-th case of a grid can share one of its parameters."""
+    cases = defaultdict[tuple[str, int], list[pytest.Item]](list)
+    for item in items:
+        if (marker := item.get_closest_marker("sampled")) and not item.get_closest_marker("long"):
+            cases[item.nodeid.partition("[")[0], marker.args[0]].append(item)
+    for (_, count), own in cases.items():
+        for item in sorted(own, key=lambda item: crc32(item.name.encode()))[count:]:
+            item.add_marker("long")
 
 
 # Not the teardown: that of a file's last test also ends the fixtures of the other tests.

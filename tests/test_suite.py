@@ -70,6 +70,17 @@ def test_served(server):
     subprocess.run("true")
 """
 
+SAMPLED = """
+import pytest
+
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("case", range(5))
+def test_some(case): ...
+
+@pytest.mark.parametrize("case", range(5))
+def test_all(case): ...
+"""
+
 SHARING = """
 import os, pytest
 
@@ -170,6 +181,13 @@ def test_fixtures_decide_what_a_test_may_do_and_when_it_runs(tmp_path: Path) -> 
         ("on_ray", "PASSED"),
     ]
     assert [*outcomes(tmp_path, "-m", "not quick")] == ["served", "computes_long", "on_ray"]
+
+
+@pytest.mark.usefixtures("processes")
+def test_all_cases_of_a_sampled_test_but_some_are_long(tmp_path: Path) -> None:
+    (tmp_path / "test_sampled.py").write_text(SAMPLED)
+    sample = outcomes(tmp_path, "-m", "not long")
+    assert sorted(name.partition("[")[0] for name in sample) == ["all"] * 5 + ["some"] * 2
 
 
 @pytest.mark.usefixtures("processes")

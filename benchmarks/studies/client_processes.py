@@ -120,8 +120,8 @@ async def main(hosts: LocalHosts, rounds: int = protocols.ROUNDS) -> None:
                 figures = await turn
                 for figure, value in figures.items():
                     samples[name, figure].append(value)
-                rates = f"{figures['independent']:,.0f} and {figures['processes']:,.0f} writes/s"
-                sys.stderr.write(f"round {number + 1} of {rounds}, {name}: {rates}\n")
+                both = f"{figures['independent']:,.0f} and {figures['processes']:,.0f} writes/s"
+                sys.stderr.write(f"round {number + 1} of {rounds}, {name}: {both}\n")
     for name in SYSTEMS:
         lines = [name]
         for figure, label in ("independent", "one process"), ("processes", "eight processes"):
@@ -134,8 +134,6 @@ async def main(hosts: LocalHosts, rounds: int = protocols.ROUNDS) -> None:
 
 
 if __name__ == "__main__":
-    from benchmarks.studies import client_processes  # the forks import `Clients` by this name
-
     etcd.ETCD.find()
     with scratch_directory("hosts") as root, LocalHosts(root, 1 + len(etcd.MEMBERS)) as virtual:
-        uvloop.run(client_processes.main(virtual, *map(int, sys.argv[1:])))
+        uvloop.run(main(virtual, *map(int, sys.argv[1:])))

@@ -122,6 +122,7 @@ def _no_cache_remains(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(maps, "_cache", None)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds", [range(10), pytest.param(range(10, 100), marks=pytest.mark.slow)], ids=str

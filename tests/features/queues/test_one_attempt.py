@@ -90,6 +90,7 @@ def test_an_item_whose_call_has_not_begun_returns(
     assert (called, program.left()) == ([0], [("free", 0)])
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # cancelled before its start
 @pytest.mark.parametrize("options", [{}, {"concurrency": 2}, {"batch_size": 2}])
 @in_an_office

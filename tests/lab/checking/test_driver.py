@@ -29,6 +29,7 @@ def test_an_exception_comes_with_its_seed_and_a_program_that_raises_it() -> None
         exec(program, {"FailsInTerm3": FailsInTerm3})
 
 
+@pytest.mark.slow
 def test_a_violation_that_does_not_replay_says_why() -> None:
     class Unseeded(ElectedByHalf):
         def election_timeout(self) -> float:

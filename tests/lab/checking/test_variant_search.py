@@ -25,6 +25,7 @@ SAFE = [
 ]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("variant", "invariant"),
@@ -53,6 +54,7 @@ def test_a_broken_rule_has_a_short_program_that_shows_it(
     assert f"{invariant} violated" in found._repr_html_()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("protocol", "options"), SAFE)
 @pytest.mark.parametrize(
     "seeds", [pytest.param(6, marks=pytest.mark.slow), pytest.param(200, marks=pytest.mark.long)]

@@ -17,6 +17,7 @@ def worse_cells(now: Behavior, before: Behavior, rtt_ms: int) -> set[str]:
     return {name for name in is_worse if is_worse[name]}
 
 
+@pytest.mark.sampled(48)
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES, ids=lambda case: "-".join(map(str, case)))
 def test_no_cell_is_clearly_worse(case: Case) -> None:

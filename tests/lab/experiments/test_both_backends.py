@@ -93,6 +93,7 @@ class Backends:
         assert x.check().invariant == "determinism"
         assert x.check().explanation.startswith("deposit('ann', 1) by client")
 
+    @pytest.mark.slow
     def test_calls_wait_for_the_timers_of_a_class(self, start: Start) -> None:
         def claimed() -> int:
             claims = x.operations().query("method == 'claim' and ok")

@@ -54,6 +54,7 @@ def test_a_correct_class_survives_a_partition_and_is_saved_with_its_verdict(tmp_
         assert "Bank on raft" in repr(copy)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("kind", "invariant", "words"),
     [
@@ -119,6 +120,7 @@ def test_a_result_that_cannot_be_pickled_gets_a_remark() -> None:
     assert set(x.operations().raised) == {"ResultGone"}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "options",
     [
@@ -246,6 +248,7 @@ class Broken:
         raise KeyError
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("kind", "drawn", "words"),
     [
@@ -347,6 +350,7 @@ class Addressing(Scheduler):
         self.version = id(self)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("kind", "invariant", "words"),
     [

@@ -36,6 +36,7 @@ def test_election_times() -> None:
     assert means == pytest.approx([475, 650], rel=0.1)
 
 
+@pytest.mark.long
 def test_split_votes() -> None:
     shares = [program("split_votes").split_share(failed) for failed in (1, 2)]
     assert shares == pytest.approx([0.181, 0.488], abs=0.05)

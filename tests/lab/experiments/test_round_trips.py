@@ -84,6 +84,7 @@ def test_the_message_delays_of_a_write_with_separate_roles(proxies: int, delays:
     assert x.operations().latency_ms.median() // 10 == delays
 
 
+@pytest.mark.sampled(16)
 @pytest.mark.slow
 @each_cluster
 @pytest.mark.parametrize("timeout", [5, 10])

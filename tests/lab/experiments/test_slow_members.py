@@ -95,6 +95,7 @@ def test_no_fault_in_the_table_costs_much_more_than_a_kill() -> None:
             assert behavior.writes >= 0.7 * table[case._replace(fault="kill")].writes, case
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize(
     ("protocol", "role", "fault"),
     [

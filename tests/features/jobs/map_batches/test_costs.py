@@ -83,6 +83,7 @@ def test_neighboring_columns_share_a_request_and_a_long_footer_is_read_once(
     assert sum(requests) < 1.5 * path.stat().st_size
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("suffix", "header", "row"),

@@ -82,6 +82,7 @@ def test_neighbouring_bad_rows_cost_few_workers(shard_rows: int) -> None:
     assert finish(model) <= 9
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.slow
 @pytest.mark.parametrize(("shard_rows", "workers"), [(11_000, 1), (200, 8)])
 def test_ten_thousand_bad_rows_cost_at_most_15_workers(

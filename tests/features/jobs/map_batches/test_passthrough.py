@@ -90,6 +90,7 @@ def check_identity(seed: int, batch_format: BatchFormat) -> None:
     assert found.field("x").metadata[b"unit"] == b"m", seed
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("batch_format", get_args(BatchFormat))
 @pytest.mark.slow
 def test_the_identity_function_returns_any_table_unchanged(batch_format: BatchFormat) -> None:

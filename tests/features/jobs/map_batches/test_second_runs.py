@@ -43,6 +43,7 @@ def snapshot(folder: Path) -> dict[Path, bytes]:
     return {each: each.read_bytes() for each in folder.rglob("*") if each.is_file()}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "name",
     ["a.jsonl", *(pytest.param(it, marks=pytest.mark.slow) for it in ("a.csv", "a.parquet"))],

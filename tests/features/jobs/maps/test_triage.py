@@ -511,6 +511,7 @@ def test_neighbouring_bad_units_end_the_job(shape: Any, error: Any, bad: range) 
     assert (job.run(), job.failed) == ("", {*bad}) and job.replaced <= 15
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("shape", [{}, {"slots": 32}, {"batch_size": 500, "slots": 4}], ids=str)
 @pytest.mark.parametrize("bad", [range(10_000), range(500, 10_500), range(1000, 11_000)], ids=str)
