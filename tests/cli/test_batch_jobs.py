@@ -110,6 +110,7 @@ def begin(running: Sandbox, tmp_path: Path) -> Iterator[Begin]:
         each.process.wait()
 
 
+@pytest.mark.long
 def test_units_run_in_the_job_of_their_program_and_print_to_the_one_that_waits(
     begin: Begin, tmp_path: Path
 ) -> None:

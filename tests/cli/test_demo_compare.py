@@ -85,6 +85,7 @@ def short_comparison(
     return done.returncode, report, (sandbox.root / "raycons-demo.html").read_text("utf-8")
 
 
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_a_variant_that_loses_writes_fails_the_demo(sandbox: Sandbox) -> None:
     code, report, page = short_comparison(sandbox, LEADER_COMMITS_ALONE)

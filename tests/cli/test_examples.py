@@ -11,6 +11,7 @@ from tests.cli.sandbox import Sandbox
 KILLER = Path(__file__).parent.parent.parent / "examples" / "killer.py"
 
 
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_each_order_counts_once_whatever_is_killed(sandbox: Sandbox) -> None:
     done = subprocess.run(

@@ -11,6 +11,7 @@ from tests.compatibility.check_results import contents
 COMMITS = releases.RELEASES[releases.RELEASES.index("623ccbae") :]  # 0.4.0 has no `Node`
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("commit", COMMITS[1:])
 def test_the_results_of_nodes_load_and_display(commit: str, tmp_path: Path) -> None:
@@ -27,6 +28,7 @@ def test_the_results_of_nodes_load_and_display(commit: str, tmp_path: Path) -> N
     assert invariants == ["agreement", "linearizability", "progress"]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("commit", COMMITS)
 def test_the_result_of_a_variant_loads_and_displays(commit: str, tmp_path: Path) -> None:

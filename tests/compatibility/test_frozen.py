@@ -66,10 +66,12 @@ def step(sandbox: Sandbox, tmp_path: Path) -> Step:
 
 
 @pytest.mark.parametrize("part", ["single", pytest.param("single_backup", marks=pytest.mark.long)])
-def test_the_data_of_every_release_opens(step: Step, tmp_path: Path, part: str) -> None:
-    for version in releases.VERSIONS:
+@pytest.mark.parametrize("half", [0, 1])  # on a busy host, all of them would take too long
+def test_the_data_of_every_release_opens(step: Step, tmp_path: Path, part: str, half: int) -> None:
+    versions = [*releases.VERSIONS][half::2]
+    for version in versions:
         unpack(version, part, tmp_path / version)
-    assert step("open_each", part, *releases.VERSIONS) == [*releases.VERSIONS]
+    assert step("open_each", part, *versions) == versions
 
 
 @pytest.mark.parametrize(
@@ -110,6 +112,7 @@ def stored(path: Path) -> dict[object, object]:
     return snapshots
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("part", UNSAVED)
 def test_a_class_with_unsaved_calls_asks_for_0_10(sample: Step, step: Step, part: str) -> None:
     before = stored(path := sample(part))

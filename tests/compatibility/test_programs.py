@@ -75,6 +75,7 @@ def release(
     return Release(tree, changed)
 
 
+@pytest.mark.long
 def test_the_assertions_of_the_notebooks_hold(release: Release, tmp_path: Path) -> None:
     for name, cells in release.programs("notebooks/*.ipynb", at_least=8).items():
         assert any("assert " in cell for cell in cells), name

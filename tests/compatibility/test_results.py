@@ -24,6 +24,7 @@ UNSAFE = {"CommitsAlone.raycons", "Forgetful.raycons"}
 CORRECTED = {(FIRST, name, "outages"): {"duration_ms": {}} for name in UNSAFE}
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.usefixtures("processes")
 @pytest.mark.filterwarnings("error::UserWarning")  # `load` warns of a file that it skips
 @pytest.mark.parametrize("commit", releases.RELEASES[releases.RELEASES.index(FIRST) :])

@@ -12,6 +12,7 @@ from tests import releases
 from tests.safety.process_cluster import Process, connect, found, until
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 @pytest.mark.parametrize("released", [{1, 2}, {3}], ids=["from", "to"])

@@ -154,6 +154,7 @@ def _listens(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_each_prompt_gets_one_answer_within_the_rate_limit(sandbox: Sandbox, api: Api) -> None:
     job, mended = Job(sandbox, api), (EXAMPLES / "models.py").read_text()

@@ -63,6 +63,7 @@ with memory_cluster() as cluster:
 """
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize(("saved", "left"), [("all", []), ("3", [5, 6, 7])])
 def test_a_folder_of_the_last_release_resumes_without_a_repeated_call(

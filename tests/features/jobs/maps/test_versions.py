@@ -72,6 +72,7 @@ def run(sandbox: Sandbox, release: Path, *arguments: str) -> list[str]:
     return done.stdout.split()
 
 
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_a_newer_program_replaces_coordinator_and_workers_on_a_host_with_an_older_version(
     sandbox: Sandbox,

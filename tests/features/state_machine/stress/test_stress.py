@@ -35,6 +35,7 @@ def stress(sandbox: Sandbox, folder: Path, setup: str, faults: list[str]) -> Non
         subprocess.run(command, env=environment, check=True, timeout=400 + 150 * len(faults))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.timeout(1000)
 @pytest.mark.parametrize(
     ("setup", "faults"),

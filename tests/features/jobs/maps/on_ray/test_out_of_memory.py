@@ -69,6 +69,7 @@ except ray.exceptions.OutOfMemoryError:
 """
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="showing Ray another /proc/meminfo needs root")
 def test_a_unit_or_task_that_fills_the_memory_fails_alone(sandbox: Sandbox) -> None:
     (sandbox.root / "program.py").write_text(PROGRAM)
