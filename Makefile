@@ -113,7 +113,7 @@ test: lint ## run lint, the fast tests and failovers on Ray; requires Linux
 
 test-rest: setup check ## run check and the remaining tests except the long ones, or only one KIND: pure, own_processes, shared_ray
 	@$(NEEDS_LINUX)
-	$(PYTEST) -m 'not quick and not long$(if $(KIND), and $(KIND))'
+	$(PYTEST) --workers-per-core=1.5 -m 'not quick and not long$(if $(KIND), and $(KIND))'
 
 test-all: test test-rest ## run test and test-rest
 

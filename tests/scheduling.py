@@ -1,7 +1,8 @@
 """Deals the tests out to the workers of `pytest -n auto`.
 
-There is one worker for each core, so a test that lives by the clock has a core. Tests that share a
-fixture of their file or folder go to one worker together, which sets it up once.
+By default, there is one worker for each core. Tests with processes often wait, so `make test-rest`
+asks for more. Tests that share a fixture of their file or folder go to one worker together, which
+sets it up once.
 """
 
 import json
@@ -49,12 +50,17 @@ def _groups_file(config: pytest.Config) -> Path:
     return config._tmp_path_factory.getbasetemp() / "groups.json"
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--workers-per-core", type=float, default=1.0, help="for -n auto")
+
+
 @pytest.hookimpl(optionalhook=True)
-def pytest_xdist_auto_num_workers() -> int | None:
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
     if "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ:
         return None  # xdist reads it
     memory_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    return max(1, min(cores(), memory_bytes // WORKER_BYTES))
+    wanted = int(cores() * config.getoption("workers_per_core"))
+    return max(1, min(wanted, memory_bytes // WORKER_BYTES))
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -343,10 +343,9 @@ raycons.stop("shop")
 """
 
 
+@pytest.mark.long
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize(
-    "options", ["{}", pytest.param('{"protocol": "multipaxos"}', marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize("options", ["{}", '{"protocol": "multipaxos"}'])
 def test_new_members_and_the_archive_need_no_old_code_after_a_move(
     sandbox: Sandbox, tmp_path: Path, options: str
 ) -> None:

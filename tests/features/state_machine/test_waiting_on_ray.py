@@ -190,6 +190,7 @@ reveal_type(raycons.connect("bank").state_machine(Bank, timeout=5).deposit)
 """
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("processes")
 def test_mypy_treats_the_handle_as_the_class(tmp_path: Path) -> None:
     (tmp_path / "typed.py").write_text(TYPED)

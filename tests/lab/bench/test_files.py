@@ -19,6 +19,7 @@ def test_an_output_that_lacks_a_row_or_has_one_twice_is_refused(ids: list[int]) 
             site.check_each_row_once(place, "Ray Data", 3)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("processes")
 def test_both_systems_run_the_same_job(capsys: pytest.CaptureFixture[str]) -> None:
     code = main.run(["bench", "map", "--job=files", "--units=4", "--rounds=1", "--format=json"])

@@ -66,5 +66,6 @@ def test_a_killed_driver_leaves_no_actors_and_no_stores(sandbox: Sandbox) -> Non
         eventually(lambda: not actors(), what="the actors have exited")
 
 
+@pytest.mark.long
 def test_a_killed_driver_with_its_own_ray_leaves_no_stores(sandbox: Sandbox) -> None:
     kill_a_driver(sandbox)

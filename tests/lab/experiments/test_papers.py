@@ -91,6 +91,7 @@ def test_slow_members_on_ray() -> None:
     assert write_ms("ray") == pytest.approx(write_ms(), rel=0.15)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("processes")
 def test_no_leader_gives_a_better_median_and_conflicts_a_worse_tail() -> None:
     it = program("conflicts")
