@@ -158,6 +158,7 @@ def test_the_readme_installs_what_its_program_needs(sandbox: Sandbox) -> None:
     assert (clone / "election.svg").exists()
 
 
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_the_comparison_runs_with_the_wheel_alone(wheel: Path, sandbox: Sandbox) -> None:
     """`make demo` installs no extras."""
