@@ -131,6 +131,7 @@ def test_units_run_in_the_job_of_their_program_and_print_to_the_one_that_waits(
     assert (waiter.last_words(), (tmp_path / "pid").read_text()) == ([found], worker)
 
 
+@pytest.mark.long
 def test_a_batch_that_is_not_detached_pauses_until_the_next_map(
     running: Sandbox, begin: Begin, tmp_path: Path
 ) -> None:

@@ -32,6 +32,7 @@ NAMESAKES = {
 }
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("commit", COMMITS)
 def test_the_results_of_a_release_load_and_work(commit: str, tmp_path: Path) -> None:

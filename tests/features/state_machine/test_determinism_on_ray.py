@@ -95,6 +95,7 @@ def test_ordinary_python_survives_failovers_restarts_and_upgrades(
     assert not [note for note in cluster.status().notes if "differ" in note]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("stops_at_once", [False, True])
 @pytest.mark.timeout(600)
 def test_an_upgrade_resumes_from_the_copy_whose_result_the_caller_got(
@@ -152,6 +153,7 @@ print(json.dumps([len(ids)]))
 """
 
 
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_copies_of_0_10_0_that_differ_become_one(sandbox: Sandbox) -> None:
     old = releases.check_out(releases.VERSIONS["0.10.0"], sandbox.root / "old")

@@ -88,11 +88,9 @@ def in_this_ray() -> dict[str, str]:
     return {**os.environ, "RAY_ADDRESS": ray.get_runtime_context().gcs_address}
 
 
+@pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(
-    "form",
-    [pytest.param(it, marks=() if it == "script" else pytest.mark.long) for it in programs.FORMS],
-)
+@pytest.mark.parametrize("form", programs.FORMS)
 def test_all_idioms_behave_like_a_plain_object(cluster_factory: ClusterFactory, form: str) -> None:
     for stage in programs.STAGES:
         arguments = stage, EACH_STAGE, in_this_ray(), cluster_factory.name

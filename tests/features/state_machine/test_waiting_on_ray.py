@@ -82,6 +82,7 @@ except KeyboardInterrupt:
 """
 
 
+@pytest.mark.long
 def test_a_waiter_that_has_ended_takes_nothing(cluster_factory: ClusterFactory) -> None:
     import ray
 

@@ -83,6 +83,7 @@ def test_compare_divides_the_figures_of_writes_by_those_of_the_bound(
     assert report["throughput_ratio"]["median"] == pytest.approx(ratio, abs=0.001)
 
 
+@pytest.mark.long
 def test_transactions_compares_transfers_with_plain_two_phase_commit(
     bench: Bench, name: str
 ) -> None:

@@ -67,6 +67,7 @@ def test_an_impossible_leader_is_refused(grid: dict[str, Any], message: str) -> 
         plan_grid(grid)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("ray_session")
 def test_loads_and_faults_meet_the_placed_leader(monkeypatch: pytest.MonkeyPatch) -> None:
     make, hit = LeaderFaultInjector.make, []

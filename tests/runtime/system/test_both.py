@@ -136,6 +136,7 @@ with child_process.handling_signals(signals.append):
 """
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize(
     ("end", "code"),

@@ -29,6 +29,7 @@ def status_names(cluster: Cluster, command: str) -> None:
     eventually(lambda: any(command in note for note in cluster.status().notes), what=command)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("settings", "lost"),
     [
@@ -117,6 +118,7 @@ def test_a_backup_waits_for_members_that_are_only_unreachable(
         assert backup.result().revision >= revision
 
 
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_the_steps_of_the_guide_recover_a_cluster(sandbox: Sandbox, tmp_path: Path) -> None:
     status = sandbox.json("up", "--name", "prod", "--replicas", "3")

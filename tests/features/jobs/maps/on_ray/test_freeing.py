@@ -24,6 +24,7 @@ def used_bytes(root: Path, pattern: str = "*") -> int:
     return size_bytes
 
 
+@pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("results_mib", "log_mib"), [(60, 4), pytest.param(1024, 64, marks=pytest.mark.long)]

@@ -101,6 +101,7 @@ def test_a_unit_keeps_a_handle_of_its_own_and_waits_for_permits_off_the_clock(
     assert [*cluster.map("own", Ask, range(30), **options)] == [*range(30)]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("kind", ["function", "coroutine", "thread", "class", "concurrency"])
 def test_maps_nest_although_the_outer_one_takes_all_cpus(cluster: Cluster, kind: str) -> None:
     def function(count: int) -> int:
