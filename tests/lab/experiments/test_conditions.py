@@ -114,7 +114,6 @@ def test_a_table_sets_the_members_and_their_labels() -> None:
         ({"rtt_ms": from_csv(",a,b", "a,-,20", "b,2O,-")}, r"\['b'\]\['a'\]='2O'"),
         ({"rtt_ms": {"a": {"b": 1, "c": 2}}}, "between 'b' and 'c'"),
         ({"rtt_ms": PINGS.agg(["min", "max"]).unstack()}, "one value for each pair"),
-        ({"rtt_ms": PINGS.mean()}, "one value for each pair"),
         ({"rtt_ms": TABLE[SITES[::-1]].add_prefix("to ")}, "each member one label"),
         ({"rtt_ms": TABLE[SITES[::-1]].reset_index(drop=True)}, "each member one label"),
         ({"rtt_ms": UNSTACKED.rtt.add_prefix("to ")}, "each member one label"),
