@@ -67,7 +67,6 @@ def test_the_code_imports_only_public_names_and_asserts_its_story(path: Path) ->
     assert "assert " in source
 
 
-@pytest.mark.sampled(6)
 @pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("path", NOTEBOOKS, ids=by_name)
 def test_it_runs(path: Path, tmp_path: Path) -> None:
