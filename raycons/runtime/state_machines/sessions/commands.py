@@ -7,7 +7,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-EXECUTE_TAG = EXECUTED_TAG = 2
+EXECUTE_TAG = 2
+EXECUTED_TAG = 2  # answers have their own tags
 SHARED_FORMAT = 6  # the first format of entries with `ExecuteAll`
 
 
