@@ -5,6 +5,7 @@ import http.server
 import json
 import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -29,7 +30,8 @@ def test_the_proxy_delays_each_request_once_and_counts_those_that_write(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     delays: list[float] = []
-    monkeypatch.setattr(time, "sleep", delays.append)
+    clock = SimpleNamespace(sleep=delays.append, monotonic=time.monotonic)
+    monkeypatch.setattr("raycons.lab.bench.archive.proxy.time", clock)
     with http.server.HTTPServer(("127.0.0.1", 0), Echo) as server:
         threading.Thread(target=server.handle_request, daemon=True).start()
         with proxy_to(server.server_port, 7.0) as proxy:

@@ -7,6 +7,7 @@ import sys
 import threading
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -301,7 +302,7 @@ def test_a_thread_that_waits_is_helped_to_the_interpreters_lock(
     naps: list[float] = []
 
     async def run() -> None:
-        monkeypatch.setattr(kernel_syncer.time, "sleep", naps.append)
+        monkeypatch.setattr(kernel_syncer, "time", SimpleNamespace(sleep=naps.append))
         gate = threading.Event()
         store, kernel, told = Files(None), Kernel(), list[int]()
         store.sync = gate.wait  # type: ignore[method-assign]

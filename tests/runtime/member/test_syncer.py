@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -107,7 +108,7 @@ def test_a_busy_loop_lets_the_thread_in_once_a_sync_is_late(
     async def run() -> None:
         disk, told, slept = SlowDisk(), [], []
         thread = ThreadSyncer(disk, asyncio.get_running_loop(), told.append)  # type: ignore[arg-type]
-        monkeypatch.setattr(syncer.time, "sleep", slept.append)
+        monkeypatch.setattr(syncer, "time", SimpleNamespace(sleep=slept.append))
         now = boottime()
         thread.yield_to_disk(now + 10)
         assert slept == []  # nothing is outstanding
