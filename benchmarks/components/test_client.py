@@ -11,7 +11,7 @@ from raycons.features.kv.handle import AsyncKv
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.member.protocol import Answer, Submit
 from raycons.runtime.state_machines.kv.commands import PutDone
-from raycons.runtime.state_machines.sessions import (
+from raycons.runtime.state_machines.sessions.commands import (
     Execute,
     Executed,
     OpenSession,

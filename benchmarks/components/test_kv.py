@@ -12,13 +12,13 @@ from raycons.runtime.state_machines.contract import Command, Machine
 from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.kv.commands import CompareAndSwap, Put, Range, Results, SwapDone
 from raycons.runtime.state_machines.kv.coordination import Push
-from raycons.runtime.state_machines.sessions import (
+from raycons.runtime.state_machines.sessions.commands import (
     Execute,
     Executed,
     OpenSession,
     SessionAnswer,
-    SessionTable,
 )
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.runtime.store.memory import MemoryStore
 
 FRAME = 128  # operations that a client sends together at most

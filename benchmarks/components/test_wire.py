@@ -11,7 +11,7 @@ from raycons.consensus.raft.messages import Append, Appended
 from raycons.runtime.member.codec import MemberCodec
 from raycons.runtime.member.protocol import Submit
 from raycons.runtime.state_machines.kv.commands import Put
-from raycons.runtime.state_machines.sessions import Execute
+from raycons.runtime.state_machines.sessions.commands import Execute
 from raycons.runtime.transport.contract import PROTOCOL_VERSION
 from raycons.runtime.transport.wire import FrameParser, encode_frame
 

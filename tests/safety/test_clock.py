@@ -12,7 +12,7 @@ import pytest
 import raycons
 from raycons.features.kv.handle import AsyncKv
 from raycons.runtime.member.clock import boottime
-from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.runtime.store.contract import Space
 from tests.recording import Recordings
 from tests.waiting import wait_until

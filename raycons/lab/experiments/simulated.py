@@ -57,7 +57,8 @@ from raycons.runtime.stamps import SEED_BYTES, make_stamp
 from raycons.runtime.state_machines.contract import Machine, State
 from raycons.runtime.state_machines.kv.machine import KeyValueMachine
 from raycons.runtime.state_machines.kv.objects import AwaitCondition
-from raycons.runtime.state_machines.sessions import InternalCommand, SessionTable
+from raycons.runtime.state_machines.sessions.commands import InternalCommand
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.runtime.transport.contract import Greeting
 from raycons.trace.pairing import merge_histories
 

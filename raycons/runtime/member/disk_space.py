@@ -50,7 +50,7 @@ from raycons.runtime.state_machines.kv.queues.messages import (
     SetSchedule,
     Tick,
 )
-from raycons.runtime.state_machines.sessions import Execute, SessionCommand
+from raycons.runtime.state_machines.sessions.commands import Execute, SessionCommand
 from raycons.runtime.store.free_space import MIB
 from raycons.util.nesting import bounded_decoder
 

@@ -84,8 +84,13 @@ from raycons.runtime.member.serving.streams import StateStreams
 from raycons.runtime.member.storage.layout import read_identity
 from raycons.runtime.member.storage.log_size import NeededLog
 from raycons.runtime.member.storage.snapshot_room import SnapshotRoom
-from raycons.runtime.state_machines.contract import STAMPED_FORMAT, VERSION, Machine, State
-from raycons.runtime.state_machines.null_machine import NullMachine
+from raycons.runtime.state_machines.contract import (
+    STAMPED_FORMAT,
+    VERSION,
+    Machine,
+    NullMachine,
+    State,
+)
 from raycons.runtime.store.contract import Store
 from raycons.runtime.transport.contract import ClientId
 

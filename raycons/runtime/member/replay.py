@@ -24,7 +24,7 @@ from raycons.runtime.state_machines.restored import (
     restored_records,
     with_revisions,
 )
-from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.runtime.store.contract import Store
 
 PIECE_BYTES = MIB

@@ -5,6 +5,5 @@ sessions/      deduplicates retries, and passes each command to the state machin
 kv/            the key-value state machine: keys, leases, claims, queues and rate limits
 journal        adds the stored form of a user's object to that machine
 register       one key with its own deduplication, for CASPaxos
-null_machine   ignores all commands, for members that keep no state
 restored       turns the state in a backup into the first state of a new cluster
 """

@@ -30,6 +30,13 @@ class Table(enum.IntEnum):
     HISTORY = 1  # earlier values that can still be read
 
 
+class Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A message in the format of the network and the log.
+
+    Never reuse a tag for another type, and add new fields only at the end, with a default.
+    """
+
+
 class Command(msgspec.Struct, frozen=True, gc=False):
     """A committed command."""
 
@@ -131,11 +138,15 @@ class UserCode(Protocol):
 
 
 class Machine(Protocol):
-    """A deterministic state machine; see the rules at the head of this file."""
+    """A deterministic state machine; see the rules at the head of this file.
+
+    The defaults are those of a `NullMachine`.
+    """
 
     @property
     def revision(self) -> int:
         """Counts the changes of the state that clients can see; it never falls."""
+        return 0
 
     def load(self) -> None:
         """Rebuild the fields from the state, after a start or an installed snapshot."""
@@ -145,9 +156,11 @@ class Machine(Protocol):
 
         If not, ask again in a later turn. None: the machine is always ready.
         """
+        return None
 
     def user_code(self) -> UserCode | None:
         """None unless the machine has a user's object."""
+        return None
 
     def prepare(self, command: Command) -> bool:
         """Do a part of the work for the next command that does not depend on the state.
@@ -155,6 +168,7 @@ class Machine(Protocol):
         Returns whether to call this again in another turn, and `apply` later. It is for very long
         commands, and has no effect on their result.
         """
+        return False
 
     def apply(self, command: Command, tell: Notify | None = None) -> bytes:
         """Carry out a committed command and return its answer.
@@ -164,6 +178,7 @@ class Machine(Protocol):
         the command is committed, and no read sees the state before `apply` returns. If this
         replica's store fails after `tell`, the answer is still true for the group.
         """
+        return b""
 
     def query(self, data: bytes) -> bytes:
         """Answer a question about the current state, without changing it."""
@@ -186,6 +201,7 @@ class Machine(Protocol):
         May return a delay in microseconds and a command. The leader proposes the command unless the
         client repeats the question within the delay.
         """
+        return None
 
     def note_held_leases(self, client: Client, data: bytes) -> None:
         """A connected client reports what it holds in all; b"": nothing, or it disconnected."""
@@ -196,6 +212,7 @@ class Machine(Protocol):
     @property
     def is_resuming(self) -> bool:
         """Whether clients must wait, because the state may have what expired during a stop."""
+        return False
 
     def leader_changed(self) -> None:
         """The group has a new leader. Precedes the first `keep_alive_command` of its term."""
@@ -206,12 +223,14 @@ class Machine(Protocol):
         The leader proposes it before any command of `due_command`. `reaches` is whether the
         connection of a client still works.
         """
+        return None
 
     def woken_tickets(self) -> Sequence[Ticket]:
         """The tickets of questions that may have an answer now; call `long_poll` for them again.
 
         That call may come after further commands. Until then, a ticket is not returned again.
         """
+        return ()
 
     def due_command(self, time_us: int) -> bytes | None:
         """A command that the leader should propose now (expiry, sweeping), or None.
@@ -219,13 +238,16 @@ class Machine(Protocol):
         The leader asks about once a second, at the time of `next_due_us`, and again after it has
         applied such a command.
         """
+        return None
 
     @property
     def has_urgent_work(self) -> bool:
         """Whether `due_command` may have a command for which clients wait."""
+        return False
 
     def next_due_us(self, time_us: int) -> int | None:
         """When to ask both again, as a replicated time after `time_us`; None: at any time."""
+        return None
 
     def liveness(self) -> Live:
         """A function that returns whether a stored pair belongs to the logical state.
@@ -233,3 +255,15 @@ class Machine(Protocol):
         It is False for pairs that wait for a sweep. The function describes the state at this
         moment, regardless of commands that are applied later.
         """
+        return lambda table, key, value: False
+
+
+class NullMachine(Machine):
+    """Ignores every command, in a member that keeps no state, such as a separate proposer."""
+
+    def query(self, data: bytes) -> bytes:
+        """See Machine: never called, because clients ask replicas with a state."""
+        raise NotImplementedError("this replica has no state")
+
+    def long_poll(self, ticket: Ticket, data: bytes) -> bytes | None:
+        return self.query(data)

@@ -36,8 +36,8 @@ from raycons.runtime.state_machines.kv.objects import (
     RunTimer,
 )
 from raycons.runtime.state_machines.kv.settings import KeyValueSettings
-from raycons.runtime.state_machines.sessions import SessionSettings, SessionTable
-from raycons.runtime.state_machines.sessions.records import is_answer_key
+from raycons.runtime.state_machines.sessions.records import SessionSettings, is_answer_key
+from raycons.runtime.state_machines.sessions.table import SessionTable
 
 PIECE_BYTES = 128 * 1024
 RECORD_BYTES = 256  # deleting a record takes about as long as writing so much

@@ -30,7 +30,7 @@ from raycons.runtime.member.storage.state import WriteBehindState
 from raycons.runtime.state_machines.contract import Machine, State
 from raycons.runtime.state_machines.kv.commands import Operation
 from raycons.runtime.state_machines.kv.machine import KeyValueMachine
-from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.selftest.simulation.checks.contract import invariants_for
 from raycons.selftest.simulation.checks.history import SESSIONS
 from raycons.selftest.simulation.checks.multipaxos_invariants import MultiPaxosInvariants

@@ -18,8 +18,8 @@ from raycons.features.queues.tickets import AsyncTicket
 from raycons.runtime.member.protocol import Submit
 from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.state_machines.kv import KeyValueMachine
-from raycons.runtime.state_machines.sessions import SessionTable
 from raycons.runtime.state_machines.sessions.records import Session
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from tests.features.api.test_dropped_handles import opened
 from tests.runtime.client import cluster as fakes
 

@@ -15,7 +15,7 @@ from raycons.features.archive.core.writer import Sizes, Writer, continues
 from raycons.features.archive.stores.folder import Folder
 from raycons.runtime.member.protocol import BackupChunk, LogTail
 from raycons.runtime.member.replay import Replay
-from raycons.runtime.state_machines.sessions import OpenSession
+from raycons.runtime.state_machines.sessions.commands import OpenSession
 from raycons.runtime.store.memory import MemoryStore
 
 from .test_planted_bugs import claim

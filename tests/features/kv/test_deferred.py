@@ -15,7 +15,7 @@ from raycons.runtime.member.protocol import AWAITED, Read
 from raycons.runtime.state_machines.contract import VERSION, Command
 from raycons.runtime.state_machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.runtime.state_machines.kv.keys import BULK
-from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from tests.runtime.client.cluster import ADDRESSES, Cluster
 from tests.runtime.state_machines.dict_state import DictState
 

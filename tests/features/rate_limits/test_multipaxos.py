@@ -10,14 +10,14 @@ from raycons.runtime.member.serving.applier import command_of
 from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.kv.formats import AnyResults
 from raycons.runtime.state_machines.kv.rate_limits.messages import PermitsLent
-from raycons.runtime.state_machines.sessions import (
+from raycons.runtime.state_machines.sessions.commands import (
     Execute,
     Executed,
     KeepAlive,
     OpenSession,
     SessionCommand,
-    SessionTable,
 )
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from tests.consensus.paxos.multipaxos.group import Group, voters
 from tests.runtime.state_machines.dict_state import DictState
 

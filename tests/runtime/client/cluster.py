@@ -19,7 +19,7 @@ from raycons.runtime.member.protocol import (
 )
 from raycons.runtime.state_machines.contract import Command
 from raycons.runtime.state_machines.kv import KeyValueMachine
-from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.runtime.transport.contract import Address, ClientHandler, PeerId
 from tests.runtime.state_machines.dict_state import DictState
 

@@ -25,9 +25,9 @@ from raycons.runtime.member.protocol import (
     Refused,
     Submit,
 )
-from raycons.runtime.state_machines import sessions
 from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.state_machines.kv import commands
+from raycons.runtime.state_machines.sessions import commands as sessions
 
 encode = msgspec.msgpack.encode
 SESSION = 77

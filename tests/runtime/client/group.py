@@ -7,7 +7,8 @@ import msgspec
 from raycons.runtime.member.protocol import Answer, Read, Submit
 from raycons.runtime.state_machines.contract import Command
 from raycons.runtime.state_machines.kv import KeyValueMachine, KeyValueSettings, commands
-from raycons.runtime.state_machines.sessions import ExpireSessions, SessionTable
+from raycons.runtime.state_machines.sessions.commands import ExpireSessions
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from tests.runtime.state_machines.dict_state import DictState
 
 encode = msgspec.msgpack.encode

@@ -26,8 +26,8 @@ from raycons.runtime.member.protocol import (
     Submit,
     TransferLeadership,
 )
-from raycons.runtime.state_machines import sessions
 from raycons.runtime.state_machines.kv import commands
+from raycons.runtime.state_machines.sessions import commands as sessions
 from raycons.runtime.transport.contract import Address
 
 from .driver import FAR, SESSION, Driver, command, encode, operations, queries

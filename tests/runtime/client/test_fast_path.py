@@ -12,7 +12,7 @@ from raycons.runtime.client.requests.fast_path import FastPath
 from raycons.runtime.client.requests.pending import PendingOperations
 from raycons.runtime.member.protocol import RefusalCode
 from raycons.runtime.state_machines.kv import commands, coordination, objects
-from raycons.runtime.state_machines.sessions import Executed
+from raycons.runtime.state_machines.sessions.commands import Executed
 
 from .driver import FAR, Driver, command, encode, operations
 

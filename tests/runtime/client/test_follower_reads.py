@@ -10,7 +10,6 @@ from raycons.runtime.client.requests.core import StaleResult
 from raycons.runtime.client.requests.follower_reads import SESSION, StalenessBound, newest_revision
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.member.protocol import BOUNDED, NO_LOG, Answer, Read, ReadLevel, RefusalCode
-from raycons.runtime.state_machines import sessions
 from raycons.runtime.state_machines.kv import commands
 from raycons.runtime.state_machines.kv.coordination import (
     ClaimsListed,
@@ -20,6 +19,7 @@ from raycons.runtime.state_machines.kv.coordination import (
     LeasesRenewed,
     QueueLengths,
 )
+from raycons.runtime.state_machines.sessions import commands as sessions
 from tests.runtime.client.driver import Driver, encode
 
 ADDRESSES = {1: ("far", 1), 2: ("far", 2), 3: ("far", 3)}

@@ -19,9 +19,9 @@ from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.member.protocol import Answer, LeaderHint, Submit
 from raycons.runtime.serialization import codecs
-from raycons.runtime.state_machines import sessions
 from raycons.runtime.state_machines.kv import commands
 from raycons.runtime.state_machines.kv.coordination import ListClaims
+from raycons.runtime.state_machines.sessions import commands as sessions
 from raycons.runtime.transport.contract import Address
 from tests.work import counted_calls
 

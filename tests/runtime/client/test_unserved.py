@@ -5,8 +5,8 @@ import pytest
 from raycons.runtime.client.requests.discovery_schedule import PATIENCE
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.member.protocol import LONG_POLL_S, LeaderHint, Read, RefusalCode, Submit
-from raycons.runtime.state_machines import sessions
 from raycons.runtime.state_machines.kv.coordination import GetChanges, GrantLease, RenewLeases
+from raycons.runtime.state_machines.sessions import commands as sessions
 from raycons.runtime.transport.contract import Address
 
 from .driver import FAR, Driver, command

@@ -9,8 +9,8 @@ from raycons import errors
 from raycons.runtime.client.requests.outcome import failure_to_exception as error_of
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.member.protocol import NO_LOG, LeaderHint, RefusalCode, Submit
-from raycons.runtime.state_machines import sessions
 from raycons.runtime.state_machines.kv import commands
+from raycons.runtime.state_machines.sessions import commands as sessions
 
 from .driver import SESSION, Driver, command, encode, operations
 

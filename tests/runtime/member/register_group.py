@@ -20,9 +20,9 @@ from raycons.runtime.member.protocol import (
     ReserveId,
     Submit,
 )
-from raycons.runtime.state_machines import sessions
 from raycons.runtime.state_machines.kv import commands
 from raycons.runtime.state_machines.kv.settings import KeyValueSettings
+from raycons.runtime.state_machines.sessions import commands as sessions
 from raycons.runtime.store.memory import MemoryStore
 
 GROUP, CLIENT = 0, 9

@@ -37,12 +37,8 @@ from raycons.runtime.state_machines.kv.etcd.messages import (
     EtcdTxn,
 )
 from raycons.runtime.state_machines.kv.formats import AnyOperation, AnyResults
-from raycons.runtime.state_machines.sessions import (
-    Execute,
-    OpenSession,
-    SessionAnswer,
-    SessionTable,
-)
+from raycons.runtime.state_machines.sessions.commands import Execute, OpenSession, SessionAnswer
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from tests.runtime.member.harness import Node
 from tests.runtime.member.test_renewals import KINDS, started
 

@@ -12,7 +12,6 @@ from raycons.consensus.messages import SnapshotChunk
 from raycons.runtime.member.codec import MemberCodec
 from raycons.runtime.member.opening import key_value_limits
 from raycons.runtime.member.protocol import Answer
-from raycons.runtime.state_machines import sessions
 from raycons.runtime.state_machines.contract import Command, Table
 from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.kv.commands import (
@@ -23,7 +22,8 @@ from raycons.runtime.state_machines.kv.commands import (
     Range,
     Txn,
 )
-from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.state_machines.sessions import commands as sessions
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from tests.runtime.state_machines.dict_state import DictState
 
 encode = msgspec.msgpack.encode

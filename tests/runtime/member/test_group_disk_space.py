@@ -26,7 +26,7 @@ from raycons.runtime.state_machines.kv.format3 import PushDeduplicated
 from raycons.runtime.state_machines.kv.formats import AnyOperation
 from raycons.runtime.state_machines.kv.machine import KeyValueMachine
 from raycons.runtime.state_machines.kv.objects import Call, ClassInfo, Install
-from raycons.runtime.state_machines.sessions import Execute, KeepAlive
+from raycons.runtime.state_machines.sessions.commands import Execute, KeepAlive
 from tests.runtime.state_machines.dict_state import DictState
 
 encode = msgspec.msgpack.encode

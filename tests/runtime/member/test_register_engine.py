@@ -24,8 +24,8 @@ from raycons.runtime.member.protocol import (
     ReserveId,
     Submit,
 )
-from raycons.runtime.state_machines import sessions
 from raycons.runtime.state_machines.kv import commands
+from raycons.runtime.state_machines.sessions import commands as sessions
 from raycons.runtime.store.incarnations import record_opening
 from raycons.runtime.store.memory import MemoryStore
 from tests.runtime.member.register_group import CLIENT, GROUP, Group, Member, encode, results

@@ -22,8 +22,8 @@ from raycons.runtime.member.serving import requests
 from raycons.runtime.member.serving.linger import REPLICA_WAIT_S
 from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.kv.commands import Delete, PutDone, Txn
-from raycons.runtime.state_machines.sessions import OpenSession, SessionTable
-from raycons.runtime.state_machines.sessions.commands import SHARED_FORMAT
+from raycons.runtime.state_machines.sessions.commands import SHARED_FORMAT, OpenSession
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.runtime.store.free_space import FreeSpace, SpaceLevel
 from tests.consensus.paxos.multipaxos.test_apart import founders
 from tests.runtime.member import harness

@@ -13,17 +13,18 @@ from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.kv.commands import Delete, Failed, Put, PutDone
 from raycons.runtime.state_machines.kv.formats import AnyResults
 from raycons.runtime.state_machines.kv.queues.messages import MAX_ITEMS, Enqueue
-from raycons.runtime.state_machines.sessions import (
+from raycons.runtime.state_machines.sessions.commands import (
     Execute,
     Executed,
     InvalidCommand,
     OpenSession,
     SessionAnswer,
-    SessionTable,
     SessionTableFull,
     UnknownSession,
+    encode_shared,
+    split_answer,
 )
-from raycons.runtime.state_machines.sessions.commands import encode_shared, split_answer
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from tests.runtime.member import harness
 from tests.runtime.state_machines.dict_state import DictState
 

@@ -25,12 +25,12 @@ from raycons.runtime.member.protocol import GROUP, Answer, LeaderHint, Submit
 from raycons.runtime.member.shell import LATE_S, EngineRunner
 from raycons.runtime.member.storage.layout import bootstrap
 from raycons.runtime.state_machines.kv import KeyValueMachine
-from raycons.runtime.state_machines.sessions import (
+from raycons.runtime.state_machines.sessions.commands import (
     OpenSession,
     SessionAnswer,
     SessionOpened,
-    SessionTable,
 )
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.runtime.store.memory import MemoryStore
 from raycons.runtime.transport.contract import (
     SUPPORTED_VERSIONS,

@@ -5,12 +5,8 @@ import pytest
 
 from raycons.runtime.member.protocol import Submit
 from raycons.runtime.state_machines.kv import KeyValueMachine, commands
-from raycons.runtime.state_machines.sessions import (
-    Execute,
-    OpenSession,
-    SessionAnswer,
-    SessionTable,
-)
+from raycons.runtime.state_machines.sessions.commands import Execute, OpenSession, SessionAnswer
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.runtime.store.contract import DELETE
 from tests.runtime.member import harness, register_group
 from tests.work import counted_calls

@@ -1,19 +1,17 @@
 """A session table around a minimal state machine, with typed commands."""
 
-from collections.abc import Callable, Sequence
-
 import msgspec
 
-from raycons.runtime.state_machines.contract import Command, Live, Notify, State, Table
-from raycons.runtime.state_machines.sessions import (
+from raycons.runtime.state_machines.contract import Command, Live, Notify, NullMachine, State, Table
+from raycons.runtime.state_machines.sessions.commands import (
     Execute,
     OpenSession,
     SessionAnswer,
     SessionCommand,
     SessionOpened,
-    SessionSettings,
-    SessionTable,
 )
+from raycons.runtime.state_machines.sessions.records import SessionSettings
+from raycons.runtime.state_machines.sessions.table import SessionTable
 
 from .dict_state import DictState
 
@@ -21,14 +19,12 @@ SECOND = 1_000_000
 ANSWERS: msgspec.msgpack.Decoder[SessionAnswer] = msgspec.msgpack.Decoder(SessionAnswer)
 
 
-class RecordingMachine:
+class RecordingMachine(NullMachine):
     """A machine that writes down what it carried out; its answers tell the position."""
 
     def __init__(self, state: State) -> None:
         self.state = state
         self.due_body: bytes | None = None
-
-    def load(self) -> None: ...
 
     @property
     def revision(self) -> int:
@@ -37,9 +33,6 @@ class RecordingMachine:
     @property
     def entries(self) -> list[bytes]:
         return [value for _, value in self.state.scan(Table.CURRENT, b"j", b"k")]
-
-    def prepare(self, command: Command) -> bool:
-        return False
 
     def apply(self, command: Command, tell: Notify | None = None) -> bytes:
         body = msgspec.msgpack.decode(command.data, type=bytes)
@@ -60,39 +53,8 @@ class RecordingMachine:
     def long_poll(self, ticket: int, data: bytes) -> bytes | None:
         return None
 
-    def delay_poll(self, ticket: int) -> None:
-        pass
-
-    def cancel_poll(self, ticket: int) -> None:
-        pass
-
-    def poller_disconnected(self, ticket: int) -> tuple[int, bytes] | None:
-        return None
-
-    def note_held_leases(self, client: int, data: bytes) -> None:
-        pass
-
-    def note_leader(self, term: int) -> None:
-        pass
-
-    is_resuming = False
-
-    def leader_changed(self) -> None:
-        pass
-
-    def keep_alive_command(self, time_us: int, reaches: Callable[[int], bool]) -> bytes | None:
-        return None
-
-    def woken_tickets(self) -> Sequence[int]:
-        return ()
-
     def due_command(self, time_us: int) -> bytes | None:
         return self.due_body
-
-    has_urgent_work = False
-
-    def next_due_us(self, time_us: int) -> int | None:
-        return None
 
     def liveness(self) -> Live:
         return lambda table, key, value: value != b"dead"

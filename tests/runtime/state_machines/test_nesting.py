@@ -13,8 +13,8 @@ from raycons.runtime.state_machines.kv.commands import Put
 from raycons.runtime.state_machines.kv.deletion_size import deleted_bytes
 from raycons.runtime.state_machines.kv.etcd.messages import EtcdPut, EtcdTxn
 from raycons.runtime.state_machines.kv.machine import KeyValueMachine
-from raycons.runtime.state_machines.sessions import Execute, OpenSession, SessionTable
-from raycons.runtime.state_machines.sessions.commands import encode_shared
+from raycons.runtime.state_machines.sessions.commands import Execute, OpenSession, encode_shared
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.util.nesting import MAX_DEPTH
 from tests.util.test_nesting import nested, on_stack
 

@@ -8,7 +8,8 @@ from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.kv.commands import Append, CompareAndSwap, Put, Txn
 from raycons.runtime.state_machines.kv.coordination import DeferredWrite, FencedWrite
 from raycons.runtime.state_machines.kv.formats import AnyOperation
-from raycons.runtime.state_machines.sessions import Execute, OpenSession, SessionTable
+from raycons.runtime.state_machines.sessions.commands import Execute, OpenSession
+from raycons.runtime.state_machines.sessions.table import SessionTable
 
 from .dict_state import DictState, rows
 

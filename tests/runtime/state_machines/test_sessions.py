@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from raycons.runtime.state_machines.contract import Command, Table
-from raycons.runtime.state_machines.sessions import (
+from raycons.runtime.state_machines.sessions.commands import (
     AlreadyAcknowledged,
     CloseSession,
     Execute,
@@ -20,10 +20,10 @@ from raycons.runtime.state_machines.sessions import (
     SessionCommand,
     SessionOk,
     SessionOpened,
-    SessionSettings,
     SessionTableFull,
     UnknownSession,
 )
+from raycons.runtime.state_machines.sessions.records import SessionSettings
 
 from .dict_state import rows
 from .journal import Group

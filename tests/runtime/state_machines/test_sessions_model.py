@@ -8,7 +8,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from raycons.runtime.state_machines.sessions import (
+from raycons.runtime.state_machines.sessions.commands import (
     AlreadyAcknowledged,
     CloseSession,
     Execute,
@@ -20,10 +20,10 @@ from raycons.runtime.state_machines.sessions import (
     SessionCommand,
     SessionOk,
     SessionOpened,
-    SessionSettings,
-    SessionTable,
     UnknownSession,
 )
+from raycons.runtime.state_machines.sessions.records import SessionSettings
+from raycons.runtime.state_machines.sessions.table import SessionTable
 
 from .dict_state import rows
 from .journal import Group

@@ -79,7 +79,7 @@ from raycons.runtime.state_machines.kv.queues.messages import (
     Unschedule,
 )
 from raycons.runtime.state_machines.kv.rate_limits.messages import BorrowPermits, CorrectUsage
-from raycons.runtime.state_machines.sessions import (
+from raycons.runtime.state_machines.sessions.commands import (
     CloseSession,
     Execute,
     KeepAlive,

@@ -21,7 +21,7 @@ from raycons.runtime.client.requests.session import Session
 from raycons.runtime.member.disk_space import frees_space
 from raycons.runtime.member.protocol import Answer, Read, ReadLevel, Refused, Submit
 from raycons.runtime.state_machines.kv import commands, formats
-from raycons.runtime.state_machines.sessions import Execute, Executed, SessionAnswer
+from raycons.runtime.state_machines.sessions.commands import Execute, Executed, SessionAnswer
 from raycons.runtime.transport.contract import PeerId
 
 REQUEST = 1  # a thread's connection has one request at a time, and ends if that gets no answer

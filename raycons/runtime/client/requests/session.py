@@ -2,7 +2,7 @@
 
 import itertools
 
-from raycons.runtime.state_machines.sessions import SessionOpened
+from raycons.runtime.state_machines.sessions.commands import SessionOpened
 
 
 class Session:

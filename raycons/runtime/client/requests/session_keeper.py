@@ -6,7 +6,7 @@ from random import Random
 from raycons.runtime.client.requests.calls import Call, KeepAliveCall, OpenSessionCall
 from raycons.runtime.client.requests.session import Session
 from raycons.runtime.client.settings import ClientSettings
-from raycons.runtime.state_machines.sessions import SessionOpened
+from raycons.runtime.state_machines.sessions.commands import SessionOpened
 
 
 class SessionKeeper:

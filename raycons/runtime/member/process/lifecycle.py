@@ -60,7 +60,7 @@ from raycons.runtime.member.storage.state_view import SnapshotInstaller
 from raycons.runtime.stamps import current_stamp, date_stamp
 from raycons.runtime.state_machines.contract import Machine, State
 from raycons.runtime.state_machines.kv import KeyValueMachine
-from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.runtime.store.contract import Space, Store
 from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, Address, Greeting, PeerId
 from raycons.runtime.transport.tasks import report_death

@@ -19,7 +19,7 @@ from raycons.runtime.objects.process.host import Host
 from raycons.runtime.state_machines.kv.decoding import MALFORMED
 from raycons.runtime.state_machines.kv.formats import AnyOperation, AnyOperations
 from raycons.runtime.state_machines.kv.objects import Checkpoint, Skip
-from raycons.runtime.state_machines.sessions import InternalCommand
+from raycons.runtime.state_machines.sessions.commands import InternalCommand
 
 UPKEEP_S = 0.25
 BUSY_S = 0.005  # while it stores a snapshot, or queries wait for a child

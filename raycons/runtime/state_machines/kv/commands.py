@@ -3,37 +3,30 @@
 The data model is etcd v3's. The group has one revision counter, which every command that changes
 something increments by one (a transaction is one command). Every key has the revision that created
 it, the revision that last changed it, and a version that counts its changes.
-
-Never reuse a tag for another type, and add new fields only at the end, with a default.
 """
 
 import enum
 
-import msgspec
-
-
-class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    pass
-
+from raycons.runtime.state_machines.contract import Wire
 
 # --- operations -----------------------------------------------------------------------------------
 
 
-class Put(_Wire, tag=1, frozen=True):
+class Put(Wire, tag=1, frozen=True):
     """Set `key` to `value`."""
 
     key: bytes
     value: bytes
 
 
-class Delete(_Wire, tag=2, frozen=True):
+class Delete(Wire, tag=2, frozen=True):
     """Delete `key`, or all keys from `key` to before `end` (b"": to the last key)."""
 
     key: bytes
     end: bytes | None = None
 
 
-class Range(_Wire, tag=3, frozen=True):
+class Range(Wire, tag=3, frozen=True):
     """Read `key`, or all keys from `key` to before `end` (b"": to the last key)."""
 
     key: bytes
@@ -50,7 +43,7 @@ class Range(_Wire, tag=3, frozen=True):
     partial: bool = False
 
 
-class CompareAndSwap(_Wire, tag=4, frozen=True):
+class CompareAndSwap(Wire, tag=4, frozen=True):
     """Set `key` to `value` if its value is `expect` (None: if it is absent)."""
 
     key: bytes
@@ -58,7 +51,7 @@ class CompareAndSwap(_Wire, tag=4, frozen=True):
     value: bytes
 
 
-class Append(_Wire, tag=8, frozen=True):
+class Append(Wire, tag=8, frozen=True):
     """Append `value` to the value of `key`; an absent key is set to `value`."""
 
     key: bytes
@@ -83,7 +76,7 @@ class Relation(enum.IntEnum):
     GREATER = 3
 
 
-class Compare(_Wire, frozen=True):
+class Compare(Wire, frozen=True):
     """A condition of a transaction. For an absent key, the value is None and all numbers are 0."""
 
     key: bytes
@@ -95,7 +88,7 @@ class Compare(_Wire, frozen=True):
 Step = Put | Append | Delete | Range
 
 
-class Txn(_Wire, tag=5, frozen=True):
+class Txn(Wire, tag=5, frozen=True):
     """Carry out `then` if all of `compares` hold, else `otherwise`; all at one revision."""
 
     compares: tuple[Compare, ...]
@@ -103,13 +96,13 @@ class Txn(_Wire, tag=5, frozen=True):
     otherwise: tuple[Step, ...]
 
 
-class Compact(_Wire, tag=6, frozen=True):
+class Compact(Wire, tag=6, frozen=True):
     """Discard the history that is needed only to read below `revision`."""
 
     revision: int
 
 
-class Sweep(_Wire, tag=7, frozen=True):
+class Sweep(Wire, tag=7, frozen=True):
     """Delete about `records` superseded values that no revision after a compaction needs.
 
     The leader proposes it to free space. Correctness does not depend on it, because reads refuse
@@ -125,7 +118,7 @@ Operation = Put | Append | Delete | Range | CompareAndSwap | Txn | Compact | Swe
 # --- results --------------------------------------------------------------------------------------
 
 
-class KeyValue(_Wire, frozen=True):
+class KeyValue(Wire, frozen=True):
     """One key, as it is now or was at the requested revision."""
 
     key: bytes
@@ -135,20 +128,20 @@ class KeyValue(_Wire, frozen=True):
     version: int
 
 
-class PutDone(_Wire, tag=1, frozen=True):
+class PutDone(Wire, tag=1, frozen=True):
     """The revision of the put or append."""
 
     revision: int
 
 
-class DeleteDone(_Wire, tag=2, frozen=True):
+class DeleteDone(Wire, tag=2, frozen=True):
     """The number of deleted keys; `revision` is the store's afterwards."""
 
     revision: int
     deleted: int
 
 
-class DeleteDeferred(_Wire, tag=21, frozen=True):
+class DeleteDeferred(Wire, tag=21, frozen=True):
     """In place of a `DeleteDone`: all keys in the range are deleted, but not counted yet.
 
     `GetDeletedCount` asks for their number.
@@ -158,7 +151,7 @@ class DeleteDeferred(_Wire, tag=21, frozen=True):
     deletion: int
 
 
-class RangeDone(_Wire, tag=3, frozen=True):
+class RangeDone(Wire, tag=3, frozen=True):
     """The requested pairs; `count` is their number without the limit.
 
     `more`: pairs are missing, because of the limit or the size of the answer. To read them,
@@ -181,14 +174,14 @@ class RangePart(RangeDone, tag=20, frozen=True):
     reached: bytes
 
 
-class SwapDone(_Wire, tag=4, frozen=True):
+class SwapDone(Wire, tag=4, frozen=True):
     """Whether the swap happened."""
 
     revision: int
     succeeded: bool
 
 
-class TxnDone(_Wire, tag=5, frozen=True):
+class TxnDone(Wire, tag=5, frozen=True):
     """The branch taken, and the results of its operations."""
 
     revision: int
@@ -196,7 +189,7 @@ class TxnDone(_Wire, tag=5, frozen=True):
     results: tuple[PutDone | DeleteDone | DeleteDeferred | RangeDone, ...]
 
 
-class CompactDone(_Wire, tag=6, frozen=True):
+class CompactDone(Wire, tag=6, frozen=True):
     """Revisions below `compacted` can no longer be read."""
 
     revision: int
@@ -225,7 +218,7 @@ class FailureCode(enum.StrEnum):
     LEASE_EXISTS = "lease-exists"  # `bound` is its name
 
 
-class Failed(_Wire, tag=7, frozen=True):
+class Failed(Wire, tag=7, frozen=True):
     """The operation broke a rule and changed nothing.
 
     The replicated state stores the answer to a command, including its `message`. So all replicas
@@ -242,7 +235,7 @@ FORGOTTEN = Failed(FailureCode.FORGOTTEN, 0, "its session is not remembered")
 DOUBTFUL = Failed(FailureCode.FORGOTTEN, 1, "its session is not remembered any more")
 
 
-class SweepDone(_Wire, tag=8, frozen=True):
+class SweepDone(Wire, tag=8, frozen=True):
     """The number of deleted values; `finished`: there are no others."""
 
     deleted: int

@@ -5,12 +5,9 @@ entry that ends the lease also deletes its keys and ends its claims. A claim req
 name that has `capacity` units: a lock takes 1 of 1, a semaphore 1 of n, a reader 1 and a writer
 all. Claims on one name are granted in the order in which they were made. A queue hands each of its
 items to one claim.
-
-Never reuse a tag for another type, and add new fields only at the end, with a default.
 """
 
-import msgspec
-
+from raycons.runtime.state_machines.contract import Wire
 from raycons.runtime.state_machines.kv.commands import (
     Append,
     CompareAndSwap,
@@ -19,28 +16,23 @@ from raycons.runtime.state_machines.kv.commands import (
     Txn,
 )
 
-
-class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    pass
-
-
 # --- operations -----------------------------------------------------------------------------------
 
 
-class GrantLease(_Wire, tag=9, frozen=True):
+class GrantLease(Wire, tag=9, frozen=True):
     """Grant a lease that ends after `ttl_us` of replicated time without a renewal."""
 
     ttl_us: int
     owner: bytes = b""  # a description of the program, for listings
 
 
-class RenewLeases(_Wire, tag=10, frozen=True):
+class RenewLeases(Wire, tag=10, frozen=True):
     """Renew these leases."""
 
     leases: tuple[int, ...]
 
 
-class RevokeLease(_Wire, tag=11, frozen=True):
+class RevokeLease(Wire, tag=11, frozen=True):
     """End the lease now, with its keys and claims.
 
     A leader that saw the owner die adds the number of `renewals` that it has seen. If there were
@@ -51,14 +43,14 @@ class RevokeLease(_Wire, tag=11, frozen=True):
     renewals: int | None = None
 
 
-class ExpireDue(_Wire, tag=12, frozen=True):
+class ExpireDue(Wire, tag=12, frozen=True):
     """End everything that has expired: leases, keys with a time to live, and claims with a limit.
 
     The replicated time of the entry decides what has expired.
     """
 
 
-class Claim(_Wire, tag=13, frozen=True):
+class Claim(Wire, tag=13, frozen=True):
     """Claim `units` of `name`, which has `capacity` units; wait in its queue until they are free.
 
     The client numbers the claims of a lease from 1. A claim with a known or released number is
@@ -74,7 +66,7 @@ class Claim(_Wire, tag=13, frozen=True):
     at_most_us: int = 0  # the maximum time from the grant to the end of the claim; 0: no limit
 
 
-class Release(_Wire, tag=14, frozen=True):
+class Release(Wire, tag=14, frozen=True):
     """End a claim, whether it is granted or waits.
 
     `late`: a copy of the claim may still arrive, so the lease remembers the number as released
@@ -97,7 +89,7 @@ class CancelTake(Release, tag=43, frozen=True):
     """
 
 
-class PutAttached(_Wire, tag=15, frozen=True):
+class PutAttached(Wire, tag=15, frozen=True):
     """Set a key. It is deleted when the lease ends, or after `ttl_us`, unless it is set again."""
 
     put: Put
@@ -105,21 +97,21 @@ class PutAttached(_Wire, tag=15, frozen=True):
     ttl_us: int = 0
 
 
-class Increment(_Wire, tag=16, frozen=True):
+class Increment(Wire, tag=16, frozen=True):
     """Add `amount` to the decimal number at `key`; an absent key counts as 0."""
 
     key: bytes
     amount: int
 
 
-class FencedWrite(_Wire, tag=17, frozen=True):
+class FencedWrite(Wire, tag=17, frozen=True):
     """Carry out `operation` if all of these claims are granted: (lease, number) of each."""
 
     claims: tuple[tuple[int, int], ...]
     operation: Put | Append | Delete | CompareAndSwap | Txn | PutAttached | Increment
 
 
-class WriteWithTtl(_Wire, tag=50, frozen=True):
+class WriteWithTtl(Wire, tag=50, frozen=True):
     """Change a value, if all `claims` are granted. Its key is then deleted after `ttl_us`.
 
     A lease or time to live that the key has already remains instead, except after a
@@ -131,14 +123,14 @@ class WriteWithTtl(_Wire, tag=50, frozen=True):
     claims: tuple[tuple[int, int], ...] = ()
 
 
-class Push(_Wire, tag=22, frozen=True):
+class Push(Wire, tag=22, frozen=True):
     """Append an item to the queue `name`, and grant it to the first claim that waits."""
 
     name: bytes
     value: bytes
 
 
-class Take(_Wire, tag=23, frozen=True):
+class Take(Wire, tag=23, frozen=True):
     """Claim the first free item of the queue `name`; the other fields are those of `Claim`.
 
     After `most_deliveries` returns, an item is dead-lettered; 0: never.
@@ -152,7 +144,7 @@ class Take(_Wire, tag=23, frozen=True):
     most_deliveries: int = 0
 
 
-class RetryOrDiscardAll(_Wire, tag=24, frozen=True):
+class RetryOrDiscardAll(Wire, tag=24, frozen=True):
     """Return the items that were dead-lettered to their old places in the queue, or delete them.
 
     One entry handles a limited number of them. The answer has this number; 0: there are no more.
@@ -162,7 +154,7 @@ class RetryOrDiscardAll(_Wire, tag=24, frozen=True):
     retry: bool
 
 
-class DeferredWrite(_Wire, tag=30, frozen=True):
+class DeferredWrite(Wire, tag=30, frozen=True):
     """Carry out `operation`, but leave for later what takes long: ranges to delete, and many puts.
 
     Everybody sees their effect at once. The result of such a deletion is `DeleteDeferred`.
@@ -171,7 +163,7 @@ class DeferredWrite(_Wire, tag=30, frozen=True):
     operation: Delete | Txn | FencedWrite
 
 
-class ApplyDeferred(_Wire, tag=31, frozen=True):
+class ApplyDeferred(Wire, tag=31, frozen=True):
     """Carry out about `records` of the changes that earlier commands have left for later.
 
     The leader proposes it. Nobody sees its effect, except in the answer to `GetDeletedCount`.
@@ -183,7 +175,7 @@ class ApplyDeferred(_Wire, tag=31, frozen=True):
 # --- questions ------------------------------------------------------------------------------------
 
 
-class GetChanges(_Wire, tag=18, frozen=True):
+class GetChanges(Wire, tag=18, frozen=True):
     """The changes after revision `after`, of one key or a range of keys as in `Range`.
 
     A client that sets `parts` also accepts a `ChangesPart`. Its next question has the `up_to` and
@@ -198,7 +190,7 @@ class GetChanges(_Wire, tag=18, frozen=True):
     place: bytes = b""
 
 
-class GetClaimState(_Wire, tag=19, frozen=True):
+class GetClaimState(Wire, tag=19, frozen=True):
     """The state of a claim; the answer is the same as for `Claim`.
 
     A client that waits for a change of the state sends the `token` that it has: 0 before the grant.
@@ -209,14 +201,14 @@ class GetClaimState(_Wire, tag=19, frozen=True):
     token: int = 0
 
 
-class ListClaims(_Wire, tag=21, frozen=True):
+class ListClaims(Wire, tag=21, frozen=True):
     """All claims on names with this prefix, by name and then in the order of the queue."""
 
     prefix: bytes
     limit: int = 0  # the maximum number of claims; 0: all
 
 
-class WaitForLeaseEnd(_Wire, tag=20, frozen=True):
+class WaitForLeaseEnd(Wire, tag=20, frozen=True):
     """A question that stays open until the lease has ended, and shows that its owner is connected.
 
     If the connection ends, and the owner does not ask again within `grace_us`, the leader proposes
@@ -227,20 +219,20 @@ class WaitForLeaseEnd(_Wire, tag=20, frozen=True):
     grace_us: int
 
 
-class GetQueueLengths(_Wire, tag=25, frozen=True):
+class GetQueueLengths(Wire, tag=25, frozen=True):
     """The lengths of the queues with this prefix."""
 
     prefix: bytes
 
 
-class ListDeadLetters(_Wire, tag=26, frozen=True):
+class ListDeadLetters(Wire, tag=26, frozen=True):
     """The next items that the queue `name` has as dead letters, with ids above `after`."""
 
     name: bytes
     after: int = 0
 
 
-class GetDeletedCount(_Wire, tag=32, frozen=True):
+class GetDeletedCount(Wire, tag=32, frozen=True):
     """A question that stays open until all keys of a range deletion are counted."""
 
     deletion: int
@@ -249,26 +241,26 @@ class GetDeletedCount(_Wire, tag=32, frozen=True):
 # --- results --------------------------------------------------------------------------------------
 
 
-class LeaseGranted(_Wire, tag=9, frozen=True):
+class LeaseGranted(Wire, tag=9, frozen=True):
     """The new lease's id, which the group never uses again."""
 
     lease: int
 
 
-class LeasesRenewed(_Wire, tag=10, frozen=True):
+class LeasesRenewed(Wire, tag=10, frozen=True):
     """The answer to `RenewLeases` and `WaitForLeaseEnd`: which of the leases have ended."""
 
     ended: tuple[int, ...]
 
 
-class Revoked(_Wire, tag=11, frozen=True):
+class Revoked(Wire, tag=11, frozen=True):
     """Whether the lease or claim existed; `revision` is the store's afterwards."""
 
     revision: int
     ended: bool
 
 
-class ItemV2(_Wire, frozen=True):
+class ItemV2(Wire, frozen=True):
     """An item of a queue, in answers to commands of formats 2 and 3."""
 
     item_id: int  # unique for all time in the group
@@ -289,7 +281,7 @@ class Item(ItemV4, frozen=True):
     is_suspect: bool = False  # see `queues.messages.TakeShared`
 
 
-class ClaimState(_Wire, tag=12, frozen=True):
+class ClaimState(Wire, tag=12, frozen=True):
     """The claim is granted, with `token`, or waits in the queue.
 
     Neither is the case if it has ended, or if it could not be granted at once and must not wait.
@@ -300,26 +292,26 @@ class ClaimState(_Wire, tag=12, frozen=True):
     item: Item | None = None  # the item for a `Take`
 
 
-class Incremented(_Wire, tag=13, frozen=True):
+class Incremented(Wire, tag=13, frozen=True):
     """The sum."""
 
     revision: int
     value: int
 
 
-class Pushed(_Wire, tag=16, frozen=True):
+class Pushed(Wire, tag=16, frozen=True):
     """The new item's id."""
 
     item_id: int
 
 
-class RetriedOrDiscarded(_Wire, tag=17, frozen=True):
+class RetriedOrDiscarded(Wire, tag=17, frozen=True):
     """The number of items that were returned or deleted."""
 
     items: int
 
 
-class Change(_Wire, frozen=True):
+class Change(Wire, frozen=True):
     """A key that was set, or deleted."""
 
     key: bytes
@@ -329,7 +321,7 @@ class Change(_Wire, frozen=True):
     version: int
 
 
-class ChangesDone(_Wire, tag=14, frozen=True):
+class ChangesDone(Wire, tag=14, frozen=True):
     """All changes up to `revision`, in order; `more`: there are later ones."""
 
     revision: int
@@ -337,7 +329,7 @@ class ChangesDone(_Wire, tag=14, frozen=True):
     more: bool
 
 
-class ChangesPart(_Wire, tag=23, frozen=True):
+class ChangesPart(Wire, tag=23, frozen=True):
     """Some of the changes up to revision `up_to`; the next part begins at `place`.
 
     A later part may have earlier changes, or the same. The last one is a `ChangesDone`.
@@ -348,7 +340,7 @@ class ChangesPart(_Wire, tag=23, frozen=True):
     place: bytes
 
 
-class ClaimRow(_Wire, frozen=True):
+class ClaimRow(Wire, frozen=True):
     """A claim and its owner."""
 
     name: bytes
@@ -359,14 +351,14 @@ class ClaimRow(_Wire, frozen=True):
     owner: bytes  # the description from its lease
 
 
-class ClaimsListed(_Wire, tag=15, frozen=True):
+class ClaimsListed(Wire, tag=15, frozen=True):
     """The requested claims at replicated time `time_us`."""
 
     time_us: int
     claims: tuple[ClaimRow, ...]
 
 
-class QueueLength(_Wire, frozen=True):
+class QueueLength(Wire, frozen=True):
     """How many items a queue has."""
 
     name: bytes
@@ -377,20 +369,43 @@ class QueueLength(_Wire, frozen=True):
     paused: bool = False
 
 
-class QueueLengths(_Wire, tag=18, frozen=True):
+class QueueLengths(Wire, tag=18, frozen=True):
     """The queues that have items or are paused, by name."""
 
     queues: tuple[QueueLength, ...]
 
 
-class DeadLetters(_Wire, tag=19, frozen=True):
+class DeadLetters(Wire, tag=19, frozen=True):
     """Items that were dead-lettered, by id; empty: there are no more."""
 
     items: tuple[Item, ...]
 
 
-class DeletedCount(_Wire, tag=22, frozen=True):
+class DeletedCount(Wire, tag=22, frozen=True):
     """How many keys the range deletion has deleted, and whether these are all."""
 
     deleted: int
     finished: bool
+
+
+Format2Operation = (
+    GrantLease
+    | RenewLeases
+    | RevokeLease
+    | ExpireDue
+    | Claim
+    | Release
+    | PutAttached
+    | Increment
+    | FencedWrite
+    | Push
+    | Take
+    | RetryOrDiscardAll
+)
+Format2Result = (
+    LeaseGranted | LeasesRenewed | Revoked | ClaimState | Incremented | Pushed | RetriedOrDiscarded
+)
+Format2Question = (
+    GetChanges | GetClaimState | ListClaims | WaitForLeaseEnd | GetQueueLengths | ListDeadLetters
+)
+Format2Reply = ChangesDone | ClaimState | ClaimsListed | LeasesRenewed | QueueLengths | DeadLetters

@@ -16,9 +16,7 @@ Rules of this file
 
 import struct
 
-import msgspec
-
-from raycons.runtime.state_machines.contract import DATE_BYTES, Command, State, Table
+from raycons.runtime.state_machines.contract import DATE_BYTES, Command, State, Table, Wire
 from raycons.runtime.state_machines.kv.attachments import NEVER_US
 
 _KEY = b"\x01stops"
@@ -27,7 +25,7 @@ _RECORD = struct.Struct(">QqQ")
 _MAX_DRIFT_US = 1_000_000  # of the offset, before it is stored again. Part of the log's format
 
 
-class RecordDate(msgspec.Struct, tag=140, frozen=True, array_like=True, gc=False):
+class RecordDate(Wire, tag=140, frozen=True):
     """Store the date of this entry, and count the stop before it, if there was one."""
 
     first_term: int  # the first one in which the proposer's process has seen a leader

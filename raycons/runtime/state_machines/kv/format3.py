@@ -1,13 +1,9 @@
 """The operations on claims and queues that format 3 of the log added; see `coordination`."""
 
-import msgspec
+from raycons.runtime.state_machines.contract import Wire
 
 
-class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    pass
-
-
-class ResumeClaim(_Wire, tag=40, frozen=True):
+class ResumeClaim(Wire, tag=40, frozen=True):
     """Claim again what was granted under `token`, and ended with its lease, `former`.
 
     This fails if anybody else has claimed the same since. The answer is that to `Claim`. The former
@@ -20,7 +16,7 @@ class ResumeClaim(_Wire, tag=40, frozen=True):
     token: int
 
 
-class TakeAnother(_Wire, tag=41, frozen=True):
+class TakeAnother(Wire, tag=41, frozen=True):
     """Claim another item of the queue `name`, beside that of the claim `beside`, without waiting.
 
     The answer is that to `Take`. An item that was returned before is never with others, so that a
@@ -35,7 +31,7 @@ class TakeAnother(_Wire, tag=41, frozen=True):
     at_most_us: int = 0
 
 
-class PushDeduplicated(_Wire, tag=42, frozen=True):
+class PushDeduplicated(Wire, tag=42, frozen=True):
     """Append an item to the queue `name`, unless it knows the `key`.
 
     It knows the key of each of its items, and for a time those of items that are done.

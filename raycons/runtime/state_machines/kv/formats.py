@@ -34,57 +34,24 @@ from raycons.runtime.state_machines.kv.commands import Failed, Operation, Operat
 from raycons.runtime.state_machines.kv.coordination import (
     ApplyDeferred,
     CancelTake,
-    ChangesDone,
     ChangesPart,
-    Claim,
-    ClaimsListed,
-    ClaimState,
-    DeadLetters,
     DeferredWrite,
     DeletedCount,
-    ExpireDue,
     FencedWrite,
-    GetChanges,
-    GetClaimState,
+    Format2Operation,
+    Format2Question,
+    Format2Reply,
+    Format2Result,
     GetDeletedCount,
-    GetQueueLengths,
-    GrantLease,
-    Increment,
-    Incremented,
-    LeaseGranted,
-    LeasesRenewed,
-    ListClaims,
-    ListDeadLetters,
-    Push,
-    Pushed,
-    PutAttached,
-    QueueLengths,
-    Release,
-    RenewLeases,
-    RetriedOrDiscarded,
-    RetryOrDiscardAll,
-    Revoked,
-    RevokeLease,
-    Take,
-    WaitForLeaseEnd,
     WriteWithTtl,
 )
 from raycons.runtime.state_machines.kv.etcd.messages import (
-    EtcdCompact,
-    EtcdLeaseGrant,
-    EtcdLeaseInspect,
-    EtcdLeaseList,
-    EtcdLeaseRenew,
-    EtcdLeaseRevoke,
     EtcdOperation,
     EtcdRange,
+    EtcdReply,
     EtcdResult,
-    EtcdTxn,
-    EventsDone,
-    EventsPart,
+    Format4EtcdOperation,
     GetEvents,
-    InitRevision,
-    ProgressRequested,
     RequestProgress,
 )
 from raycons.runtime.state_machines.kv.expiry_clock import RecordDate
@@ -96,30 +63,16 @@ from raycons.runtime.state_machines.kv.objects import (
     ObjectOperation,
 )
 from raycons.runtime.state_machines.kv.queues.messages import (
-    Enqueue,
     ExtendClaims,
-    FinishItems,
-    FireTimers,
+    Format4QueueOperation,
+    Format5QueueOperation,
     GetItemState,
     ListItems,
     ListSchedules,
-    Postpone,
     QueueOperation,
     QueueQuestion,
     QueueReply,
     QueueResult,
-    QueueTransaction,
-    RejectItems,
-    ReplaceSchedule,
-    ResumeSchedule,
-    RetryOrDiscard,
-    SetPaused,
-    SetSchedule,
-    StartSchedule,
-    TakeMany,
-    TakeShared,
-    Tick,
-    Unschedule,
 )
 from raycons.runtime.state_machines.kv.rate_limits.messages import (
     AdvanceClock,
@@ -142,20 +95,6 @@ COORDINATION = 2  # the first format with more than `commands`
 # that has one began with their format.
 ALL_OPERATIONS = 6
 
-_Format2 = (
-    GrantLease
-    | RenewLeases
-    | RevokeLease
-    | ExpireDue
-    | Claim
-    | Release
-    | PutAttached
-    | Increment
-    | FencedWrite
-    | Push
-    | Take
-    | RetryOrDiscardAll
-)
 _Format3 = (
     ResumeClaim
     | TakeAnother
@@ -165,74 +104,16 @@ _Format3 = (
     | ApplyDeferred
     | WriteWithTtl
 )
-_Format4Etcd = (
-    InitRevision
-    | EtcdTxn
-    | EtcdCompact
-    | EtcdLeaseGrant
-    | EtcdLeaseRenew
-    | EtcdLeaseRevoke
-    | EtcdLeaseInspect
-    | EtcdLeaseList
-)
-_Format4Queues = (
-    Enqueue
-    | FinishItems
-    | RetryOrDiscard
-    | TakeMany
-    | FireTimers
-    | QueueTransaction
-    | SetSchedule
-    | Unschedule
-    | Tick
-)
-_Format4 = _Format4Etcd | BorrowPermits | AdvanceClock | _Format4Queues
-_Format5 = (
-    CorrectUsage
-    | TakeShared
-    | RejectItems
-    | Postpone
-    | SetPaused
-    | ReplaceSchedule
-    | ResumeSchedule
-    | StartSchedule
-)
+_Format4 = Format4EtcdOperation | BorrowPermits | AdvanceClock | Format4QueueOperation
+_Format5 = CorrectUsage | Format5QueueOperation
 
-Coordination = _Format2 | _Format3 | EtcdOperation | RateLimitOperation | QueueOperation
+Coordination = Format2Operation | _Format3 | EtcdOperation | RateLimitOperation | QueueOperation
 AnyOperation = Operation | Coordination | ObjectOperation | RecordDate
-_Format2Result = (
-    LeaseGranted | LeasesRenewed | Revoked | ClaimState | Incremented | Pushed | RetriedOrDiscarded
-)
-AnyResult = Result | _Format2Result | EtcdResult | RateLimitResult | QueueResult | CallOutcome
+AnyResult = Result | Format2Result | EtcdResult | RateLimitResult | QueueResult | CallOutcome
 Question = (
-    GetChanges
-    | GetClaimState
-    | ListClaims
-    | WaitForLeaseEnd
-    | GetQueueLengths
-    | ListDeadLetters
-    | GetDeletedCount
-    | GetEvents
-    | RequestProgress
-    | QueueQuestion
-    | StatsQuestion
+    Format2Question | GetDeletedCount | GetEvents | RequestProgress | QueueQuestion | StatsQuestion
 )
-Reply = (
-    ChangesDone
-    | ChangesPart
-    | ClaimState
-    | ClaimsListed
-    | LeasesRenewed
-    | QueueLengths
-    | DeadLetters
-    | DeletedCount
-    | EventsDone
-    | EventsPart
-    | ProgressRequested
-    | QueueReply
-    | StatsReply
-    | Failed
-)
+Reply = Format2Reply | ChangesPart | DeletedCount | EtcdReply | QueueReply | StatsReply | Failed
 
 # The bodies of entries, queries and their answers.
 AnyOperations = tuple[AnyOperation, ...]
@@ -244,12 +125,12 @@ Replies = tuple[Reply | CallOutcome, ...]
 # they were to the releases that wrote these.
 OPERATIONS: dict[int, Any] = {
     1: Operations,
-    2: tuple[Operation | _Format2, ...],
-    3: tuple[Operation | _Format2 | _Format3, ...],
-    4: tuple[Operation | _Format2 | _Format3 | _Format4, ...],
-    5: tuple[Operation | _Format2 | _Format3 | _Format4 | _Format5, ...],
-    6: tuple[Operation | _Format2 | _Format3 | _Format4 | _Format5 | ExtendClaims, ...],
-    7: tuple[Operation | _Format2 | _Format3 | _Format4 | _Format5 | ExtendClaims, ...],
+    2: tuple[Operation | Format2Operation, ...],
+    3: tuple[Operation | Format2Operation | _Format3, ...],
+    4: tuple[Operation | Format2Operation | _Format3 | _Format4, ...],
+    5: tuple[Operation | Format2Operation | _Format3 | _Format4 | _Format5, ...],
+    6: tuple[Operation | Format2Operation | _Format3 | _Format4 | _Format5 | ExtendClaims, ...],
+    7: tuple[Operation | Format2Operation | _Format3 | _Format4 | _Format5 | ExtendClaims, ...],
     8: tuple[Operation | Coordination | Format8Operation, ...],
     9: tuple[Operation | Coordination | Format9Operation, ...],
     10: AnyOperations,
@@ -257,11 +138,7 @@ OPERATIONS: dict[int, Any] = {
 
 # of the operations and questions of released formats
 _FIRST_FORMATS: dict[type, int] = {
-    **dict.fromkeys(get_args(Operation | _Format2), COORDINATION),
-    **dict.fromkeys(
-        (GetChanges, GetClaimState, ListClaims, WaitForLeaseEnd, GetQueueLengths, ListDeadLetters),
-        COORDINATION,
-    ),
+    **dict.fromkeys(get_args(Operation | Format2Operation | Format2Question), COORDINATION),
     **dict.fromkeys((*get_args(_Format3), GetDeletedCount), 3),
     **dict.fromkeys(
         (*get_args(_Format4), GetEvents, RequestProgress, GetItemState, ListItems, ListSchedules), 4

@@ -1,32 +1,27 @@
-"""The commands and answers of the session table, in the format of the network and the log.
-
-Never reuse a tag for another type, and add new fields only at the end, with a default.
-"""
+"""The commands and answers of the session table, in the format of the network and the log."""
 
 from collections.abc import Iterable
 
 import msgspec
+
+from raycons.runtime.state_machines.contract import Wire
 
 EXECUTE_TAG = 2
 EXECUTED_TAG = 2  # answers have their own tags
 SHARED_FORMAT = 6  # the first format of entries with `ExecuteAll`
 
 
-class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    pass
-
-
 # --- commands of a session, the data of COMMAND entries ------------------------------------------
 
 
-class OpenSession(_Wire, tag=1, frozen=True):
+class OpenSession(Wire, tag=1, frozen=True):
     """Register a session. A retry has the same `nonce`, and gets the session of the first try."""
 
     nonce: bytes  # 16 random bytes
     ttl_s: float
 
 
-class Execute(_Wire, tag=EXECUTE_TAG, frozen=True):
+class Execute(Wire, tag=EXECUTE_TAG, frozen=True):
     """Carry out `body` once, even if this command arrives several times.
 
     `number` counts the session's commands from 1, and retries have the same number. Numbers may
@@ -39,20 +34,20 @@ class Execute(_Wire, tag=EXECUTE_TAG, frozen=True):
     body: msgspec.Raw  # the inner machine's command
 
 
-class KeepAlive(_Wire, tag=3, frozen=True):
+class KeepAlive(Wire, tag=3, frozen=True):
     """Keep the session alive, and remove the answers below `acknowledged`."""
 
     session: int
     acknowledged: int
 
 
-class CloseSession(_Wire, tag=4, frozen=True):
+class CloseSession(Wire, tag=4, frozen=True):
     """End the session now."""
 
     session: int
 
 
-class ExpireSessions(_Wire, tag=5, frozen=True):
+class ExpireSessions(Wire, tag=5, frozen=True):
     """End expired sessions; the replicated time of the entry decides which ones.
 
     `limit` is the maximum number of sessions, the oldest first, to limit the work of one entry; 0:
@@ -62,7 +57,7 @@ class ExpireSessions(_Wire, tag=5, frozen=True):
     limit: int = 0
 
 
-class InternalCommand(_Wire, tag=6, frozen=True):
+class InternalCommand(Wire, tag=6, frozen=True):
     """A command of the group itself, such as a sweep, without a session."""
 
     body: msgspec.Raw
@@ -74,7 +69,7 @@ SessionCommand = OpenSession | Execute | KeepAlive | CloseSession | ExpireSessio
 # --- an entry that the commands of several sessions share -----------------------------------------
 
 
-class SharedExecute(_Wire, tag=EXECUTE_TAG, frozen=True):
+class SharedExecute(Wire, tag=EXECUTE_TAG, frozen=True):
     """An `Execute` whose body is a list of operations, each of which has one result."""
 
     session: int
@@ -83,13 +78,13 @@ class SharedExecute(_Wire, tag=EXECUTE_TAG, frozen=True):
     operations: tuple[msgspec.Raw, ...]
 
 
-class ExecuteAll(_Wire, tag=7, frozen=True):
+class ExecuteAll(Wire, tag=7, frozen=True):
     """Commands of different sessions, whose operations the inner machine gets as one command."""
 
     commands: tuple[SharedExecute, ...]
 
 
-class ExecutedAll(_Wire, tag=8, frozen=True):
+class ExecutedAll(Wire, tag=8, frozen=True):
     """The encoded `SessionAnswer` to each command of an `ExecuteAll`."""
 
     answers: list[bytes]
@@ -115,36 +110,36 @@ def split_answer(answer: bytes, count: int) -> list[bytes]:
 # --- answers --------------------------------------------------------------------------------------
 
 
-class SessionOpened(_Wire, tag=1, frozen=True):
+class SessionOpened(Wire, tag=1, frozen=True):
     """The session's id, which the group never uses again."""
 
     session: int
     ttl_s: float
 
 
-class Executed(_Wire, tag=EXECUTED_TAG, frozen=True):
+class Executed(Wire, tag=EXECUTED_TAG, frozen=True):
     """The inner machine's answer; the same bytes for every retry."""
 
     body: msgspec.Raw
 
 
-class UnknownSession(_Wire, tag=3, frozen=True):
+class UnknownSession(Wire, tag=3, frozen=True):
     """The session does not exist, so nothing was done; an earlier attempt may have succeeded."""
 
     session: int
 
 
-class AlreadyAcknowledged(_Wire, tag=4, frozen=True):
+class AlreadyAcknowledged(Wire, tag=4, frozen=True):
     """The client has already acknowledged this number, so nothing was done."""
 
     number: int
 
 
-class SessionOk(_Wire, tag=5, frozen=True):
+class SessionOk(Wire, tag=5, frozen=True):
     """The session was renewed or closed, or the command has no result."""
 
 
-class SessionTableFull(_Wire, tag=6, frozen=True):
+class SessionTableFull(Wire, tag=6, frozen=True):
     """There is no room for another answer or another session, so nothing was done.
 
     There is room again when the client has acknowledged answers, or when other sessions have ended.
@@ -154,7 +149,7 @@ class SessionTableFull(_Wire, tag=6, frozen=True):
     message: str
 
 
-class InvalidCommand(_Wire, tag=7, frozen=True):
+class InvalidCommand(Wire, tag=7, frozen=True):
     """The command is invalid and changed nothing."""
 
     message: str

@@ -10,6 +10,7 @@ values.
 """
 
 import struct
+from dataclasses import dataclass, field
 
 import msgspec
 
@@ -44,22 +45,18 @@ class SessionSettings(msgspec.Struct, frozen=True):
     expired_at_once: int = 256  # sessions that one entry ends, each with up to a thousand answers
 
 
+@dataclass(slots=True, eq=False)
 class Session:
     """One session; the state has the same values."""
 
-    __slots__ = ("_held", "_state", "active_us", "held_bytes", "id", "mark", "nonce", "ttl_us")
-
-    def __init__(
-        self, state: State, id: int, nonce: bytes, ttl_us: int, active_us: int, mark: int = 0
-    ) -> None:
-        self._state = state
-        self.id = id
-        self.nonce = nonce
-        self.ttl_us = ttl_us
-        self.active_us = active_us  # the replicated time of its last command
-        self.mark = mark  # the client never retries lower numbers
-        self._held: dict[int, int] = {}  # number -> size of its stored answer
-        self.held_bytes = 0
+    _state: State
+    id: int
+    nonce: bytes
+    ttl_us: int
+    active_us: int  # the replicated time of its last command
+    mark: int = 0  # the client never retries lower numbers
+    _held: dict[int, int] = field(default_factory=dict)  # number -> size of its stored answer
+    held_bytes: int = 0
 
     @property
     def ends_us(self) -> int:

@@ -15,7 +15,6 @@ passes the operations of the new ones on as one command, and divides the results
 
 import math
 from collections.abc import Callable, Sequence
-from typing import assert_never
 
 import msgspec
 from msgspec.structs import replace
@@ -23,13 +22,10 @@ from msgspec.structs import replace
 from raycons.runtime.state_machines.contract import (
     Client,
     Command,
-    Live,
     Machine,
     Notify,
-    Readiness,
     State,
     Ticket,
-    UserCode,
 )
 from raycons.runtime.state_machines.sessions.commands import (
     EXECUTED_TAG,
@@ -80,6 +76,19 @@ class SessionTable:
         self._encoder = msgspec.msgpack.Encoder()
         self._decode = bounded_decoder(msgspec.msgpack.Decoder(SessionCommand | ExecuteAll))
         self._results = msgspec.msgpack.Decoder(list[msgspec.Raw])
+        # These have nothing to do with sessions:
+        self.readiness = inner.readiness
+        self.user_code = inner.user_code
+        self.query = inner.query
+        self.long_poll = inner.long_poll
+        self.delay_poll = inner.delay_poll
+        self.cancel_poll = inner.cancel_poll
+        self.woken_tickets = inner.woken_tickets
+        self.note_held_leases = inner.note_held_leases
+        self.note_leader = inner.note_leader
+        self.leader_changed = inner.leader_changed
+        self.next_due_us = inner.next_due_us  # no client waits for a session to end
+        self.liveness = inner.liveness  # all records of the table belong to the logical state
 
     def __len__(self) -> int:
         """The number of sessions."""
@@ -96,12 +105,6 @@ class SessionTable:
         self._sessions = load_sessions(self._state)
         self._by_nonce = {session.nonce: session for session in self._sessions.values()}
         self._first_end_us = self._earliest_end_us()
-
-    def readiness(self) -> Readiness | None:
-        return self._inner.readiness()
-
-    def user_code(self) -> UserCode | None:
-        return self._inner.user_code()
 
     def prepare(self, command: Command) -> bool:
         try:
@@ -129,43 +132,17 @@ class SessionTable:
             return self._encoder.encode(self._execute_all(asked.commands, command))
         return self._encoder.encode(self._apply_command(asked, command))
 
-    def query(self, data: bytes) -> bytes:
-        """Pass the question to the inner machine."""
-        return self._inner.query(data)
-
-    def long_poll(self, ticket: Ticket, data: bytes) -> bytes | None:
-        """Pass the question to the inner machine."""
-        return self._inner.long_poll(ticket, data)
-
-    def delay_poll(self, ticket: Ticket) -> None:
-        self._inner.delay_poll(ticket)
-
-    def cancel_poll(self, ticket: Ticket) -> None:
-        self._inner.cancel_poll(ticket)
-
     def poller_disconnected(self, ticket: Ticket) -> tuple[int, bytes] | None:
         due = self._inner.poller_disconnected(ticket)
         return None if due is None else (due[0], self._internal_command(due[1]))
-
-    def note_held_leases(self, client: Client, data: bytes) -> None:
-        self._inner.note_held_leases(client, data)
-
-    def note_leader(self, term: int) -> None:
-        self._inner.note_leader(term)
 
     @property
     def is_resuming(self) -> bool:
         return self._inner.is_resuming
 
-    def leader_changed(self) -> None:
-        self._inner.leader_changed()
-
     def keep_alive_command(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
         body = self._inner.keep_alive_command(time_us, reaches)
         return None if body is None else self._internal_command(body)
-
-    def woken_tickets(self) -> Sequence[Ticket]:
-        return self._inner.woken_tickets()
 
     def due_command(self, time_us: int) -> bytes | None:
         """An `ExpireSessions` if a session has expired, else the inner machine's command."""
@@ -181,16 +158,8 @@ class SessionTable:
     def has_urgent_work(self) -> bool:
         return self._inner.has_urgent_work
 
-    def next_due_us(self, time_us: int) -> int | None:
-        """See Machine: only the inner machine's, because no client waits for a session to end."""
-        return self._inner.next_due_us(time_us)
-
     def _internal_command(self, body: bytes) -> bytes:
         return self._encoder.encode(InternalCommand(msgspec.Raw(body)))
-
-    def liveness(self) -> Live:
-        """See Machine: all records of the table belong to the logical state."""
-        return self._inner.liveness()
 
     def _execute(self, do: Execute, command: Command, tell: Notify | None) -> bytes:
         answer = self._admit(do, command)
@@ -243,21 +212,17 @@ class SessionTable:
             )
         session.refresh(do.acknowledged, command.time_us)
         if do.number < session.mark:
-            session.save()
-            return self._encoder.encode(AlreadyAcknowledged(do.number))
-        answer = session.cached_answer(do.number)
-        if answer is not None:
-            session.save()
-            return answer
-        if session.held_bytes >= self._settings.max_unacknowledged_bytes:
-            session.save()
-            return self._encoder.encode(
-                SessionTableFull(
-                    f"session {do.session} holds {session.held_bytes} bytes of answers "
-                    f"from number {session.mark} on; acknowledge some first"
-                )
+            answer: bytes | None = self._encoder.encode(AlreadyAcknowledged(do.number))
+        elif (answer := session.cached_answer(do.number)) is None:
+            if session.held_bytes < self._settings.max_unacknowledged_bytes:
+                return None
+            message = (
+                f"session {do.session} holds {session.held_bytes} bytes of answers "
+                f"from number {session.mark} on; acknowledge some first"
             )
-        return None
+            answer = self._encoder.encode(SessionTableFull(message))
+        session.save()
+        return answer
 
     def _done(self, body: bytes) -> bytes:
         return self._encoder.encode(Executed(msgspec.Raw(body)))
@@ -288,8 +253,6 @@ class SessionTable:
             case InternalCommand(body):
                 inner = replace(command, data=bytes(body))
                 return Executed(msgspec.Raw(self._inner.apply(inner)))
-            case _:
-                assert_never(asked)
 
     def _open(
         self, asked: OpenSession, command: Command

@@ -35,7 +35,7 @@ from raycons.runtime.state_machines.contract import (
 from raycons.runtime.state_machines.journal import END_KEY, FIRST_KEY, JournalingMachine
 from raycons.runtime.state_machines.kv.decoding import MAX_PER_STEP
 from raycons.runtime.state_machines.kv.objects import Skip
-from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.runtime.store.memory import MemoryStore
 from raycons.selftest.simulation.members import VirtualMember
 from raycons.selftest.simulation.objects import hazards

@@ -17,7 +17,7 @@ from raycons.runtime.member.protocol import Action, AddLearner, ReserveId
 from raycons.runtime.state_machines.contract import VERSION, State
 from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.kv.commands import Put
-from raycons.runtime.state_machines.sessions import SessionTable
+from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.selftest.mutants import find
 
 from .group import calm_scenario

@@ -3,14 +3,11 @@
 These clients know a lease by a *name*, a number that they choose, and that may be granted again
 after its end. The lease behind it has an id as any other, which is never used again. A lease
 without a name is known by its id.
-
-Never reuse a tag for another type, and add new fields only at the end, with a default.
 """
 
 import enum
 
-import msgspec
-
+from raycons.runtime.state_machines.contract import Wire
 from raycons.runtime.state_machines.kv.commands import (
     KeyValue,
     Range,
@@ -33,18 +30,14 @@ HIDDEN = b"raycons/"
 HIDES_FROM_FORMAT = 5
 
 
-class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    pass
-
-
 # --- operations -----------------------------------------------------------------------------------
 
 
-class InitRevision(_Wire, tag=60, frozen=True):
+class InitRevision(Wire, tag=60, frozen=True):
     """Take revision 1 if there is none yet: to clients of etcd, revision 0 means "now"."""
 
 
-class EtcdPut(_Wire, tag=61, frozen=True):
+class EtcdPut(Wire, tag=61, frozen=True):
     """A step that sets `key` to `value`, and attaches it to the lease of this name, if any."""
 
     key: bytes
@@ -55,7 +48,7 @@ class EtcdPut(_Wire, tag=61, frozen=True):
     keep_lease: bool = False  # the key must exist
 
 
-class EtcdDelete(_Wire, tag=62, frozen=True):
+class EtcdDelete(Wire, tag=62, frozen=True):
     """A step that deletes keys, as `Delete`."""
 
     key: bytes
@@ -77,7 +70,7 @@ class CompareTarget(enum.IntEnum):
     LEASE = 4
 
 
-class EtcdCompare(_Wire, frozen=True):
+class EtcdCompare(Wire, frozen=True):
     """Holds if all keys in the range meet it. Without keys, all numbers are 0 and no value fits."""
 
     key: bytes
@@ -87,7 +80,7 @@ class EtcdCompare(_Wire, frozen=True):
     operand: int | bytes
 
 
-class EtcdTxn(_Wire, tag=64, frozen=True):
+class EtcdTxn(Wire, tag=64, frozen=True):
     """As `Txn`, and also a step. All conditions, also inner ones, see the state before it."""
 
     conditions: tuple[EtcdCompare, ...]
@@ -95,13 +88,13 @@ class EtcdTxn(_Wire, tag=64, frozen=True):
     otherwise: tuple[EtcdPut | EtcdDelete | EtcdRange | EtcdTxn, ...] = ()
 
 
-class EtcdCompact(_Wire, tag=65, frozen=True):
+class EtcdCompact(Wire, tag=65, frozen=True):
     """As `Compact`, but a watch may still begin with the changes of `revision` itself."""
 
     revision: int
 
 
-class EtcdLeaseGrant(_Wire, tag=66, frozen=True):
+class EtcdLeaseGrant(Wire, tag=66, frozen=True):
     """As `GrantLease`, unless a lease has this name."""
 
     name: int
@@ -109,32 +102,32 @@ class EtcdLeaseGrant(_Wire, tag=66, frozen=True):
     owner: bytes = b""
 
 
-class EtcdLeaseRenew(_Wire, tag=67, frozen=True):
+class EtcdLeaseRenew(Wire, tag=67, frozen=True):
     """Renew the lease of this name, if its id is `lease`; 0: whatever its id."""
 
     name: int
     lease: int = 0
 
 
-class EtcdLeaseRevoke(_Wire, tag=68, frozen=True):
+class EtcdLeaseRevoke(Wire, tag=68, frozen=True):
     """End the lease of this name."""
 
     name: int
 
 
-class EtcdLeaseInspect(_Wire, tag=69, frozen=True):
+class EtcdLeaseInspect(Wire, tag=69, frozen=True):
     """Describe the lease of this name. It is logged, because only an entry has the present time."""
 
     name: int
     keys: bool = False
 
 
-class EtcdLeaseList(_Wire, tag=70, frozen=True):
+class EtcdLeaseList(Wire, tag=70, frozen=True):
     """List the names of all leases."""
 
 
 Step = EtcdPut | EtcdDelete | EtcdRange | EtcdTxn
-EtcdOperation = (
+Format4EtcdOperation = (
     InitRevision
     | EtcdTxn
     | EtcdCompact
@@ -144,6 +137,7 @@ EtcdOperation = (
     | EtcdLeaseInspect
     | EtcdLeaseList
 )
+EtcdOperation = Format4EtcdOperation
 
 
 # --- questions ------------------------------------------------------------------------------------
@@ -159,7 +153,7 @@ class GetEvents(GetChanges, tag=60, frozen=True):
     poller: int = 0  # a random number, for `RequestProgress`
 
 
-class RequestProgress(_Wire, tag=61, frozen=True):
+class RequestProgress(Wire, tag=61, frozen=True):
     """Answer the `GetEvents` of this poller now, also if nothing has changed."""
 
     poller: int
@@ -186,21 +180,21 @@ class EtcdRangePart(RangePart, tag=61, frozen=True):
     pairs: tuple[EtcdKeyValue, ...]
 
 
-class RangeDeferred(_Wire, tag=62, frozen=True):
+class RangeDeferred(Wire, tag=62, frozen=True):
     """In place of pairs that would take too long: read them at revision `at`."""
 
     revision: int
     at: int
 
 
-class EtcdPutResult(_Wire, tag=63, frozen=True):
+class EtcdPutResult(Wire, tag=63, frozen=True):
     """The result of `EtcdPut`."""
 
     revision: int
     previous: EtcdKeyValue | None
 
 
-class EtcdDeleteResult(_Wire, tag=64, frozen=True):
+class EtcdDeleteResult(Wire, tag=64, frozen=True):
     """The result of `EtcdDelete`. With a `deletion`, `GetDeletedCount` asks for the count."""
 
     revision: int
@@ -212,7 +206,7 @@ class EtcdDeleteResult(_Wire, tag=64, frozen=True):
 StepResult = EtcdPutResult | EtcdDeleteResult | EtcdRangeResult | RangeDeferred
 
 
-class EtcdTxnResult(_Wire, tag=65, frozen=True):
+class EtcdTxnResult(Wire, tag=65, frozen=True):
     """Whether the conditions of each transaction on the way held, and the other steps' results.
 
     Both are in the order of a depth-first walk through the branches that were taken.
@@ -223,13 +217,13 @@ class EtcdTxnResult(_Wire, tag=65, frozen=True):
     results: tuple[StepResult, ...]
 
 
-class RevisionResult(_Wire, tag=66, frozen=True):
+class RevisionResult(Wire, tag=66, frozen=True):
     """The result of `InitRevision` and `EtcdCompact`: the store's revision afterwards."""
 
     revision: int
 
 
-class EtcdLeaseResult(_Wire, tag=67, frozen=True):
+class EtcdLeaseResult(Wire, tag=67, frozen=True):
     """The lease that an operation has found; `lease` is its id, or 0 if there was none."""
 
     revision: int
@@ -239,7 +233,7 @@ class EtcdLeaseResult(_Wire, tag=67, frozen=True):
     keys: tuple[bytes, ...] = ()
 
 
-class EtcdLeaseListResult(_Wire, tag=68, frozen=True):
+class EtcdLeaseListResult(Wire, tag=68, frozen=True):
     """The names of all leases, in the order in which they were granted."""
 
     revision: int
@@ -265,7 +259,7 @@ class EventsPart(ChangesPart, tag=61, frozen=True):
     changes: tuple[EtcdEvent, ...]
 
 
-class ProgressRequested(_Wire, tag=62, frozen=True):
+class ProgressRequested(Wire, tag=62, frozen=True):
     """The reply to `RequestProgress`."""
 
 
@@ -277,3 +271,4 @@ EtcdResult = (
     | EtcdLeaseResult
     | EtcdLeaseListResult
 )
+EtcdReply = EventsDone | EventsPart | ProgressRequested

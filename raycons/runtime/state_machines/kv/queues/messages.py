@@ -1,14 +1,11 @@
 """The operations on queues that formats 4 and 5 added; see `kv.coordination` for the others.
 
 An operation on several items uses one of its command's ids for each (`ids_needed`).
-
-Never reuse a tag for another type, and add new fields only at the end, with a default.
 """
 
 import enum
 
-import msgspec
-
+from raycons.runtime.state_machines.contract import Wire
 from raycons.runtime.state_machines.kv.commands import Txn, TxnDone
 from raycons.runtime.state_machines.kv.coordination import (
     ClaimState,
@@ -27,11 +24,7 @@ MAX_ERROR_LENGTH = 2000  # characters; the rest is cut off
 MAX_US = 10**17  # of any time: 3,000 years
 
 
-class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    pass
-
-
-class EnqueueOptions(_Wire, frozen=True):
+class EnqueueOptions(Wire, frozen=True):
     """How a queue treats an item. The times are spans of replicated time."""
 
     priority: int = 0  # a higher one is taken first
@@ -73,7 +66,7 @@ class ItemState(enum.IntEnum):
 # --- operations -----------------------------------------------------------------------------------
 
 
-class Enqueue(_Wire, tag=71, frozen=True):
+class Enqueue(Wire, tag=71, frozen=True):
     """Add items to the queue `name`, except those whose key it knows
     (`format3.PushDeduplicated`).
     """
@@ -106,7 +99,7 @@ class TakeShared(TakeMany, tag=89, frozen=True):
     is_concurrent: bool = False  # whether the program also holds the items of other operations
 
 
-class FinishItems(_Wire, tag=73, frozen=True):
+class FinishItems(Wire, tag=73, frozen=True):
     """End several claims on items; `settled` and `late` are as in `Release`."""
 
     lease: int
@@ -130,7 +123,7 @@ class Postpone(FinishItems, tag=87, frozen=True):
     after_us: int = 0
 
 
-class SetPaused(_Wire, tag=88, frozen=True):
+class SetPaused(Wire, tag=88, frozen=True):
     """Pause the queue `name`, or resume it; the answer is `Revoked`, with whether that is a change.
 
     A paused queue grants no item, except to a claim that is resumed. All else goes on.
@@ -140,7 +133,7 @@ class SetPaused(_Wire, tag=88, frozen=True):
     paused: bool
 
 
-class ExtendClaims(_Wire, tag=90, frozen=True):
+class ExtendClaims(Wire, tag=90, frozen=True):
     """Let these granted claims exceed their time limits no sooner than `left_us` from now.
 
     The answer is `Revoked`, with whether that is a change.
@@ -150,7 +143,7 @@ class ExtendClaims(_Wire, tag=90, frozen=True):
     left_us: int
 
 
-class RetryOrDiscard(_Wire, tag=74, frozen=True):
+class RetryOrDiscard(Wire, tag=74, frozen=True):
     """As `RetryOrDiscardAll`, for the items with these ids; also deletes free and delayed ones."""
 
     name: bytes
@@ -158,7 +151,7 @@ class RetryOrDiscard(_Wire, tag=74, frozen=True):
     retry: bool
 
 
-class FireTimers(_Wire, tag=75, frozen=True):
+class FireTimers(Wire, tag=75, frozen=True):
     """Free delayed items, and delete expired items and old results: a limited number at a time.
 
     The leader proposes it. The replicated time of the entry decides what is due, which may be
@@ -169,7 +162,7 @@ class FireTimers(_Wire, tag=75, frozen=True):
 QueueStep = Enqueue | FinishItems | RetryOrDiscard
 
 
-class QueueTransaction(_Wire, tag=76, frozen=True):
+class QueueTransaction(Wire, tag=76, frozen=True):
     """Carry out a transaction, and then the steps on queues that belong to the branch it took.
 
     Nothing happens if the branch would finish a claim that is not granted.
@@ -180,7 +173,7 @@ class QueueTransaction(_Wire, tag=76, frozen=True):
     otherwise: tuple[QueueStep, ...]
 
 
-class SetSchedule(_Wire, tag=77, frozen=True):
+class SetSchedule(Wire, tag=77, frozen=True):
     """Let ticks after `since_us` put `value` into a queue.
 
     Ticks are named by their times: microseconds since 1970, which the state machine only compares.
@@ -196,14 +189,14 @@ class SetSchedule(_Wire, tag=77, frozen=True):
     terms: EnqueueOptions = EnqueueOptions()
 
 
-class Unschedule(_Wire, tag=78, frozen=True):
+class Unschedule(Wire, tag=78, frozen=True):
     """Delete a schedule; the answer is `Revoked`."""
 
     queue: bytes
     name: bytes
 
 
-class Tick(_Wire, tag=79, frozen=True):
+class Tick(Wire, tag=79, frozen=True):
     """Put an item for each of these ticks that is later than the schedule's last one.
 
     None enters if the schedule has another `id` by now, or after the replicated time `until_us`.
@@ -223,7 +216,7 @@ class ReplaceSchedule(SetSchedule, tag=83, frozen=True):
     """
 
 
-class ResumeSchedule(_Wire, tag=84, frozen=True):
+class ResumeSchedule(Wire, tag=84, frozen=True):
     """Let a paused schedule tick after the provisional time `since_us`; the answer is `Revoked`."""
 
     queue: bytes
@@ -231,7 +224,7 @@ class ResumeSchedule(_Wire, tag=84, frozen=True):
     since_us: int
 
 
-class StartSchedule(_Wire, tag=85, frozen=True):
+class StartSchedule(Wire, tag=85, frozen=True):
     """Replace the provisional start of a schedule, unless it has ticked or has another `id`."""
 
     queue: bytes
@@ -240,21 +233,27 @@ class StartSchedule(_Wire, tag=85, frozen=True):
     since_us: int
 
 
-ScheduleOperation = (
-    SetSchedule | ReplaceSchedule | ResumeSchedule | StartSchedule | Unschedule | Tick
-)
-QueueOperation = (
-    QueueStep
+Format4QueueOperation = (
+    Enqueue
+    | FinishItems
+    | RetryOrDiscard
     | TakeMany
-    | TakeShared
+    | FireTimers
+    | QueueTransaction
+    | SetSchedule
+    | Unschedule
+    | Tick
+)
+Format5QueueOperation = (
+    TakeShared
     | RejectItems
     | Postpone
     | SetPaused
-    | ExtendClaims
-    | FireTimers
-    | QueueTransaction
-    | ScheduleOperation
+    | ReplaceSchedule
+    | ResumeSchedule
+    | StartSchedule
 )
+QueueOperation = Format4QueueOperation | Format5QueueOperation | ExtendClaims
 
 
 def ids_needed(operation: object) -> int:
@@ -280,7 +279,7 @@ def ids_needed(operation: object) -> int:
 # --- questions ------------------------------------------------------------------------------------
 
 
-class GetItemState(_Wire, tag=80, frozen=True):
+class GetItemState(Wire, tag=80, frozen=True):
     """Where an item is. With `waits`, the question stays open until it has left or is
     dead-lettered.
     """
@@ -290,7 +289,7 @@ class GetItemState(_Wire, tag=80, frozen=True):
     waits: bool = False
 
 
-class ListItems(_Wire, tag=81, frozen=True):
+class ListItems(Wire, tag=81, frozen=True):
     """The next items of the queue `name`, with ids above `after`.
 
     Members up to 0.9.0 ignore the last two fields.
@@ -303,7 +302,7 @@ class ListItems(_Wire, tag=81, frozen=True):
     with_values: bool = True  # without them, a part has more items
 
 
-class ListSchedules(_Wire, tag=82, frozen=True):
+class ListSchedules(Wire, tag=82, frozen=True):
     """All schedules. The question stays open while they have the ids in `known`, if it is given."""
 
     known: tuple[int, ...] | None = None
@@ -316,7 +315,7 @@ QueueQuestion = GetItemState | ListItems | ListSchedules
 # --- results --------------------------------------------------------------------------------------
 
 
-class Enqueued(_Wire, tag=71, frozen=True):
+class Enqueued(Wire, tag=71, frozen=True):
     """The item at position n of `values` has the id `first` + n, unless its key was known."""
 
     first: int
@@ -331,26 +330,26 @@ class ClaimedMany(ClaimState, tag=72, frozen=True):
     beside: tuple[Item, ...] = ()
 
 
-class ItemsFinished(_Wire, tag=73, frozen=True):
+class ItemsFinished(Wire, tag=73, frozen=True):
     """The numbers of the claims that did not exist."""
 
     missing: tuple[int, ...]
 
 
-class TimersFired(_Wire, tag=75, frozen=True):
+class TimersFired(Wire, tag=75, frozen=True):
     """The number of timers that were due."""
 
     timers: int
 
 
-class QueueTransactionDone(_Wire, tag=76, frozen=True):
+class QueueTransactionDone(Wire, tag=76, frozen=True):
     """The results of the transaction, and of the steps on queues."""
 
     done: TxnDone
     results: tuple[Enqueued | ItemsFinished | RetriedOrDiscarded, ...]
 
 
-class ScheduleState(_Wire, tag=79, frozen=True):
+class ScheduleState(Wire, tag=79, frozen=True):
     """The state of a schedule after `SetSchedule` or `Tick`, at the replicated time `time_us`."""
 
     id: int  # 0: there is no such schedule
@@ -365,7 +364,7 @@ class ScheduleReplaced(ScheduleState, tag=83, frozen=True):
     value: bytes | None  # None: the same as the new one
 
 
-class ItemStatus(_Wire, tag=80, frozen=True):
+class ItemStatus(Wire, tag=80, frozen=True):
     """Where an item is."""
 
     stage: ItemState
@@ -373,7 +372,7 @@ class ItemStatus(_Wire, tag=80, frozen=True):
     error: str = ""  # of its last attempt
 
 
-class ItemRow(_Wire, frozen=True):
+class ItemRow(Wire, frozen=True):
     """An item in a listing."""
 
     item_id: int
@@ -386,14 +385,14 @@ class ItemRow(_Wire, frozen=True):
     tick_us: int = 0
 
 
-class ItemsListed(_Wire, tag=81, frozen=True):
+class ItemsListed(Wire, tag=81, frozen=True):
     """Items by id; empty: there are no more."""
 
     items: tuple[ItemRow, ...]
     last_id: int = 0  # the highest id when the listing began; 0 from members up to 0.9.0
 
 
-class ScheduleRow(_Wire, frozen=True):
+class ScheduleRow(Wire, frozen=True):
     """A schedule in a listing."""
 
     queue: bytes
@@ -405,7 +404,7 @@ class ScheduleRow(_Wire, frozen=True):
     set_us: int | None = None  # while `last_us` is provisional: the replicated time of that start
 
 
-class SchedulesListed(_Wire, tag=82, frozen=True):
+class SchedulesListed(Wire, tag=82, frozen=True):
     """All schedules, by queue and name."""
 
     schedules: tuple[ScheduleRow, ...]

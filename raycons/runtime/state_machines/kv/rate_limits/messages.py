@@ -3,7 +3,7 @@
 They contain no times of a client: its clock and the group's have only their rate in common.
 """
 
-import msgspec
+from raycons.runtime.state_machines.contract import Wire
 
 # Part of the log's format.
 MAX_PERMITS = 10**15  # in one window
@@ -12,18 +12,14 @@ MAX_LOAN_US = 60 * 10**6
 MAX_WAITER_GROUPS = 8  # of one borrower
 
 
-class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    pass
-
-
-class RateRule(_Wire, frozen=True):
+class RateRule(Wire, frozen=True):
     """At most `limit` permits are used in any `per_us` microseconds."""
 
     limit: int
     per_us: int
 
 
-class WaiterGroup(_Wire, frozen=True):
+class WaiterGroup(Wire, frozen=True):
     """Consecutive calls that wait in one process."""
 
     permits: int  # for all of them
@@ -31,7 +27,7 @@ class WaiterGroup(_Wire, frozen=True):
     call: int = 0  # identifies the first among the calls of its process
 
 
-class BorrowPermits(_Wire, tag=100, frozen=True):
+class BorrowPermits(Wire, tag=100, frozen=True):
     """Account for the permits that a process has on loan, and ask for more.
 
     Whatever the borrower has neither used nor kept returns to the rate limit. So the next
@@ -51,7 +47,7 @@ class BorrowPermits(_Wire, tag=100, frozen=True):
     spare: int = 0  # it would like this many more, for calls that it expects
 
 
-class PermitsLent(_Wire, tag=101, frozen=True):
+class PermitsLent(Wire, tag=101, frozen=True):
     """The answer to `BorrowPermits`."""
 
     lent: int  # with those that were kept; valid for `loan_us` from when the request was first sent
@@ -61,21 +57,21 @@ class PermitsLent(_Wire, tag=101, frozen=True):
     time_us: int = 0  # the replicated time of the loan; not in answers to commands before format 5
 
 
-class BorrowPostponed(_Wire, tag=102, frozen=True):
+class BorrowPostponed(Wire, tag=102, frozen=True):
     """The operation had no effect; send a new one."""
 
 
-class AdvanceClock(_Wire, tag=103, frozen=True):
+class AdvanceClock(Wire, tag=103, frozen=True):
     """Record the time that has passed, and delete unused rate limits. The leader proposes it."""
 
 
-class ClockAdvanced(_Wire, tag=104, frozen=True):
+class ClockAdvanced(Wire, tag=104, frozen=True):
     """The answer to `AdvanceClock`."""
 
     deleted: int
 
 
-class CorrectUsage(_Wire, tag=105, frozen=True):
+class CorrectUsage(Wire, tag=105, frozen=True):
     """A call has used more or fewer permits than it took.
 
     More count from now, even above the limit. Fewer are removed from the time at which they were
@@ -90,7 +86,7 @@ class CorrectUsage(_Wire, tag=105, frozen=True):
     lent_us: int  # `PermitsLent.time_us` of a request before that call
 
 
-class UsageCorrected(_Wire, tag=106, frozen=True):
+class UsageCorrected(Wire, tag=106, frozen=True):
     """The answer to `CorrectUsage`."""
 
 

@@ -1,19 +1,11 @@
-"""The questions for monitoring, which format 5 added. Ages are spans of replicated time.
-
-Never reuse a tag for another type, and add new fields only at the end, with a default.
-"""
+"""The questions for monitoring, which format 5 added. Ages are spans of replicated time."""
 
 import enum
 
-import msgspec
-
+from raycons.runtime.state_machines.contract import Wire
 from raycons.util.error_groups import ErrorGroup
 
 MAX_ROWS = 200  # in one reply
-
-
-class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    pass
 
 
 class QueueFilter(enum.IntEnum):
@@ -25,7 +17,7 @@ class QueueFilter(enum.IntEnum):
     START = 3  # the queue `start` alone, also if it has no items
 
 
-class ListQueues(_Wire, tag=110, frozen=True):
+class ListQueues(Wire, tag=110, frozen=True):
     """The first queues from the name `start` on."""
 
     start: bytes
@@ -35,27 +27,27 @@ class ListQueues(_Wire, tag=110, frozen=True):
     is_retrying: bool = False
 
 
-class ListHolders(_Wire, tag=111, frozen=True):
+class ListHolders(Wire, tag=111, frozen=True):
     """The first claims on a queue: those with an item, and then those that wait for one."""
 
     name: bytes
     limit: int
 
 
-class ListLimits(_Wire, tag=112, frozen=True):
+class ListLimits(Wire, tag=112, frozen=True):
     """The first rate limits from the name `start` on."""
 
     start: bytes
     limit: int
 
 
-class GetTtls(_Wire, tag=113, frozen=True):
+class GetTtls(Wire, tag=113, frozen=True):
     """How long these keys have until they expire."""
 
     keys: tuple[bytes, ...]
 
 
-class ItemCounts(_Wire, frozen=True):
+class ItemCounts(Wire, frozen=True):
     """Numbers of items."""
 
     free: int = 0
@@ -64,7 +56,7 @@ class ItemCounts(_Wire, frozen=True):
     delayed: int = 0
 
 
-class QueueRow(_Wire, frozen=True):
+class QueueRow(Wire, frozen=True):
     """A queue that has items."""
 
     name: bytes
@@ -76,7 +68,7 @@ class QueueRow(_Wire, frozen=True):
     retries: tuple[ErrorGroup, ...] = ()  # see `QueueRetries`
 
 
-class QueuesListed(_Wire, tag=110, frozen=True):
+class QueuesListed(Wire, tag=110, frozen=True):
     """Queues by name, and the totals of all queues."""
 
     rows: tuple[QueueRow, ...]
@@ -87,7 +79,7 @@ class QueuesListed(_Wire, tag=110, frozen=True):
     last: bytes | None = None  # the highest name of all queues; None from members up to 0.9.0
 
 
-class HolderRow(_Wire, frozen=True):
+class HolderRow(Wire, frozen=True):
     """A claim on a queue."""
 
     item: int  # its place; 0: the claim waits
@@ -95,13 +87,13 @@ class HolderRow(_Wire, frozen=True):
     owner: bytes  # the description from its lease
 
 
-class HoldersListed(_Wire, tag=111, frozen=True):
+class HoldersListed(Wire, tag=111, frozen=True):
     """The answer to `ListHolders`."""
 
     rows: tuple[HolderRow, ...]
 
 
-class LimitRow(_Wire, frozen=True):
+class LimitRow(Wire, frozen=True):
     """One rule of a rate limit."""
 
     name: bytes
@@ -111,14 +103,14 @@ class LimitRow(_Wire, frozen=True):
     waiting: int  # the permits for which calls wait
 
 
-class LimitsListed(_Wire, tag=112, frozen=True):
+class LimitsListed(Wire, tag=112, frozen=True):
     """The rules that are in force, by name."""
 
     rows: tuple[LimitRow, ...]
     next: bytes | None  # the name at which the next page starts
 
 
-class Ttls(_Wire, tag=113, frozen=True):
+class Ttls(Wire, tag=113, frozen=True):
     """For each key, the time until it or its lease expires; None: never, or it does not exist."""
 
     left_us: tuple[int | None, ...]
