@@ -32,11 +32,11 @@ def test_the_default_roles_serve_1000_writes_per_second_over_a_long_distance() -
 @pytest.mark.parametrize(
     ("load", "round_trips"),
     [
-        ({"clients": 1}, 1),
-        ({"clients": 50}, 1),
-        ({"clients": 1, "read_share": 0.2}, 1),
-        ({"clients": 3, "roles": Roles()}, 2.5),
-        ({"clients": 50, "roles": Roles()}, 2.5),
+        ({"clients": 1}, 1.15),
+        ({"clients": 50}, 1.15),
+        ({"clients": 1, "read_share": 0.2}, 1.15),
+        ({"clients": 3, "roles": Roles()}, 1.35 * 2.5),
+        ({"clients": 50, "roles": Roles()}, 1.2 * 2.5),
     ],
     ids=str,
 )
@@ -44,7 +44,7 @@ def test_writes_share_entries_instead_of_queueing(
     monkeypatch: pytest.MonkeyPatch, load: dict[str, Any], round_trips: float
 ) -> None:
     monkeypatch.setattr(settings, "WINDOW", 24)  # for 300 entries per second, or half with proxies
-    assert latencies_ms("multipaxos", rate=500, **load).max() < 1.35 * round_trips * RTT_MS
+    assert latencies_ms("multipaxos", rate=500, **load).max() < round_trips * RTT_MS
 
 
 @pytest.mark.slow

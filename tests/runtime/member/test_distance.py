@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from raycons.config import RaftSettings
+from raycons.consensus.common.reads import ROUNDS_PER_TRIP
 from raycons.consensus.common.rounds import MAX_ROUNDS
 from raycons.consensus.configuration import Configuration, Role
 from raycons.lab.experiments.simulated import SimulatedBackend
@@ -68,7 +69,7 @@ def test_a_stream_of_reads_has_few_rounds_in_flight(protocol: str) -> None:
         assert len(reads.waiting) < 0.15 * 300
         rounds.append(len(reads.in_flight))
     assert max(rounds) < MAX_ROUNDS
-    assert rounds[-1] < 20
+    assert rounds[-1] < ROUNDS_PER_TRIP + 4
 
 
 def test_expiries_follow_each_other_by_a_round_trip(
