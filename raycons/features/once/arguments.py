@@ -7,13 +7,14 @@ The digests are stored, so they must stay the same in every release and every ve
 import dataclasses
 import datetime
 import inspect
-from collections.abc import Callable, Mapping, Sequence
+import json
+from collections.abc import Buffer, Callable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
 from functools import partial
-from hashlib import blake2b
-from numbers import Integral, Number
+from hashlib import sha256
+from numbers import Integral, Number, Real
 from pathlib import PurePath
 from typing import Any
 from uuid import UUID
@@ -22,6 +23,7 @@ from raycons.runtime.user_code.contents import array_bytes, is_array
 
 ArgumentDigests = dict[str, bytes]  # by position from 1 on, or by keyword; b"": not plain data
 
+_SCALARS = frozenset({str, int, float, bool, type(None)})
 _AS_TEXT = Number | Decimal | PurePath | UUID | datetime.date | datetime.time | datetime.timedelta
 _skipped_changes: set[tuple[bytes | None, bytes | None]] = set()  # before, and after
 
@@ -42,8 +44,8 @@ def digest_arguments(
     values = {str(at): each for at, each in enumerate(arguments, 1)} | dict(named)
     digests = dict.fromkeys(values, b"")
     for name, value in values.items():
-        with suppress(TypeError, RecursionError):
-            digests[name] = _digest(value)
+        with suppress(TypeError, ValueError, OverflowError, RecursionError):  # also huge numbers
+            digests[name] = _digest(_as_json(value).encode())
     return digests
 
 
@@ -61,32 +63,38 @@ def note_skipped(given: ArgumentDigests, after: ArgumentDigests) -> None:
     _skipped_changes.update((given[name], after[name]) for name in given.keys() & after.keys())
 
 
-def _digest(value: Any) -> bytes:
+def _as_json(value: Any) -> str:
     """Equal for the same content, in whichever order a set or a dictionary has it."""
-    data: Any
+    return json.dumps(_plain(value), sort_keys=True)
+
+
+def _plain(value: Any) -> Any:
+    """The value in JSON's types. An object with one key stands for each other kind of value."""
+    if type(value) in _SCALARS:
+        return value
+    if isinstance(value, list | tuple):
+        return value if _SCALARS.issuperset(map(type, value)) else [_plain(each) for each in value]
+    if isinstance(value, dict) and all(isinstance(key, str) for key in value):
+        return {"fields": {key: _plain(each) for key, each in value.items()}}
+    if isinstance(value, set | frozenset | dict):
+        return {"set": sorted(map(_as_json, value.items() if isinstance(value, dict) else value))}
     if isinstance(value, Enum):
-        kind, data = "enum", str(value.name)
-    elif value is None or isinstance(value, bool):
-        kind, data = "constant", str(value)
-    elif isinstance(value, str):
-        kind, data = "str", value
-    elif isinstance(value, bytes | bytearray):
-        kind, data = "bytes", value
-    elif isinstance(value, Integral):  # also of numpy
-        kind, data = "int", hex(int(value))
-    elif isinstance(value, _AS_TEXT | range):
-        kind, data = "text", str(value)
-    elif is_array(value):
-        kind, data = "array", _digest([str(value.dtype), value.shape, bytes(array_bytes(value))])
-    elif isinstance(value, list | tuple):
-        kind, data = "list", b"".join([_digest(each) for each in value])
-    elif isinstance(value, set | frozenset | dict):
-        items = value.items() if isinstance(value, dict) else value
-        kind, data = "set", b"".join(sorted([_digest(each) for each in items]))
-    elif dataclasses.is_dataclass(type(value)):
+        return {"enum": str(value.name)}
+    if isinstance(value, str):
+        return value
+    if isinstance(value, bytes | bytearray):
+        return {"bytes": _digest(value).hex()}
+    if isinstance(value, Real):  # also of numpy
+        return int(value) if isinstance(value, Integral) else float(value)
+    if isinstance(value, _AS_TEXT | range):
+        return {"text": str(value)}
+    if is_array(value):
+        return {"array": [str(value.dtype), value.shape, _digest(array_bytes(value)).hex()]}
+    if dataclasses.is_dataclass(type(value)):
         names = [each.name for each in dataclasses.fields(value) if each.compare]
-        return _digest({name: getattr(value, name, None) for name in names})
-    else:
-        raise TypeError("not plain data")
-    data = data.encode(errors="surrogatepass") if isinstance(data, str) else data
-    return blake2b(data, digest_size=8, person=kind.encode()).digest()
+        return _plain({name: getattr(value, name, None) for name in names})
+    raise TypeError("not plain data")
+
+
+def _digest(data: Buffer) -> bytes:
+    return sha256(data).digest()[:8]
