@@ -25,7 +25,7 @@ from raycons.lab.experiments.spec import ExperimentSpec
 from raycons.lab.experiments.workload import Connection, Workload
 from raycons.lab.simulation.environment.disk import Disk
 from raycons.lab.simulation.environment.network import BlockMode, Link, Network, NetworkConditions
-from raycons.lab.simulation.world import Violation, World
+from raycons.lab.simulation.world import Violation, World, rare_garbage_collections
 from raycons.lab.variants.links import Links
 from raycons.lab.variants.runner import MessageCounts
 
@@ -121,6 +121,7 @@ class SimulatedBase[P: Process](ABC):
     def paused(self) -> set[ReplicaId]:
         return {id for id, member in self.members.items() if member.paused}
 
+    @rare_garbage_collections()
     def run(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
         """See Backend. Raises the exception of the user's code."""
         if self._is_running:

@@ -8,6 +8,7 @@ Rules of this file
   seeds must take the same steps. Equal values of `trace` show that.
 """
 
+import gc
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -21,6 +22,18 @@ Action = Callable[[Any], None]
 MAX_EVENTS_PER_SECOND = 200_000
 EVENT_LOG_LENGTH = 400
 DETAIL_LENGTH = 180  # characters shown of one detail; payloads are longer
+GC_THRESHOLDS = (50_000, 20, 50)
+
+
+@contextmanager
+def rare_garbage_collections() -> Iterator[None]:
+    """Python's garbage collector would take up to a fifth of a simulation's time for nothing."""
+    before = gc.get_threshold()
+    gc.set_threshold(*GC_THRESHOLDS)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*before)
 
 
 class Violation(Exception):

@@ -5,7 +5,6 @@ Then everything is healed, and every client must complete another, and every mem
 while the clients keep writing. Each of the two recoveries has a limit in virtual time.
 """
 
-import gc
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -17,13 +16,11 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.byte_limits import lowered_limits
 from raycons.lab.simulation.processes.clients import WorkloadClient
 from raycons.lab.simulation.scenario import Scenario
-from raycons.lab.simulation.world import Violation, World
+from raycons.lab.simulation.world import Violation, World, rare_garbage_collections
 from raycons.selftest.simulation.nemesis.faults import Nemesis
 from raycons.selftest.simulation.nemesis.healed_quorum import choose_quorum_to_heal
 from raycons.selftest.simulation.nemesis.reconfiguration import Reconfigurer
 
-# Thresholds of Python's garbage collector, which otherwise takes a fifth of the time for nothing.
-GC_THRESHOLDS = (50_000, 20, 50)
 RECOVERY_S = 10.0  # the limit for new progress, and again for members to become equal
 
 
@@ -59,11 +56,10 @@ class PhasedRun:
     nemesis: Nemesis
     events: Counter[str]
 
+    @rare_garbage_collections()
     def execute(self, seconds: float) -> SeedResult:
         """Run `seconds` with faults, then the recovery."""
         violation: ViolationRecord | None = None
-        before = gc.get_threshold()
-        gc.set_threshold(*GC_THRESHOLDS)
         try:
             with (
                 lowered_limits(self.scenario.byte_limits, self.events),
@@ -74,8 +70,6 @@ class PhasedRun:
             violation = ViolationRecord(
                 broken.step, round(broken.time, 6), broken.invariant, broken.message
             )
-        finally:
-            gc.set_threshold(*before)
         coverage = self._coverage()
         return SeedResult(
             seed=self.world.seed,
