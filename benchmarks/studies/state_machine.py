@@ -1,7 +1,7 @@
 """The speed of a replicated class, compared with `kv.put` and PySyncObj in alternating rounds.
 
-    python -m benchmarks.studies.state_machine              all parts, in about five minutes
-    python -m benchmarks.studies.state_machine calls peer   some of them
+    python -m benchmarks.studies.state_machine                   all parts, in about five minutes
+    python -m benchmarks.studies.state_machine batching single   some of them
 
 Each part starts its own clusters of three Raft members on disk. `kv.put` runs on a cluster without
 a class. The program prints each row as text on stderr, and as JSON on stdout.
@@ -179,52 +179,59 @@ async def deployed(state_machine: type | None) -> AsyncIterator[Deployment]:
             await deployment.stop(destroy=True)
 
 
-async def calls(sizes: Sizes) -> list[Row]:
-    """Calls per second of clients with a connection each, and of clients that share one."""
-
-    async def measure(deployment: Deployment, kind: str, connections: int) -> Figures:
-        load, cpu_us = await deployment.load(CLIENTS, connections, sizes.seconds)
-        if cpu_us is None:
-            raise SystemExit("a member was silent or restarted during a load; use a quiet host")
-        return {
-            f"{CLIENTS} {kind} clients: calls per second": load.operations_per_second,
-            f"{CLIENTS} {kind} clients: CPU time per call, µs": cpu_us,
-        }
-
-    rows = []
+async def independent(sizes: Sizes) -> list[Row]:
+    """Clients with a connection each."""
     async with deployed(Table) as ours, deployed(None) as plain:
-        for load in ("independent", CLIENTS), ("batching", 1):
-            baseline: dict[str, Measurement] = {PUT: partial(measure, plain, *load)}
-            rows += await alternate(sizes.rounds, partial(measure, ours, *load), baseline)
-    return rows
+        own, theirs = (partial(_rate, each, CLIENTS, sizes.seconds) for each in (ours, plain))
+        return await alternate(sizes.rounds, own, {PUT: theirs})
 
 
-async def peer(sizes: Sizes) -> list[Row]:
-    """Concurrent calls and single ones from one process. PySyncObj gets its best tuning."""
+async def batching(sizes: Sizes) -> list[Row]:
+    """Clients that share a connection. PySyncObj gets its best tuning."""
 
-    def figures(load: ClosedLoopResult) -> Figures:
-        if load.clients == 1:
-            return {"one call at a time: median latency, ms": load.percentile_ms(50)}
-        return {
-            f"{CLIENTS} concurrent calls: calls per second": load.operations_per_second,
-            f"{CLIENTS} concurrent calls: median latency, ms": load.percentile_ms(50),
-            f"{CLIENTS} concurrent calls: 99th percentile, ms": load.percentile_ms(99),
-        }
+    async def peer() -> Figures:
+        return _figures(await leader.load(tuning, CLIENTS, sizes.seconds), "batching")
 
-    async def compare(clients: int, seconds: float) -> list[Row]:
-        tuning = await leader.best_tuning(clients, seconds / 2)
-        print(f"the best tuning of {PEER} for {clients} at a time: {tuning}", file=sys.stderr)
+    async with deployed(Table) as ours, deployed(None) as plain, tuned_syncobj.leader() as leader:
+        tuning = await _best_tuning(leader, CLIENTS, sizes.seconds / 2)
+        own, theirs = (partial(_rate, each, 1, sizes.seconds) for each in (ours, plain))
+        return await alternate(sizes.rounds, own, {PUT: theirs, PEER: peer})
 
-        async def own() -> Figures:
-            return figures((await ours.load(clients, 1, seconds))[0])
 
-        async def theirs() -> Figures:
-            return figures(await leader.load(tuning, clients, seconds))
+async def single(sizes: Sizes) -> list[Row]:
+    """One call at a time. PySyncObj gets its best tuning."""
+    label, seconds = "one call at a time: median latency, ms", sizes.seconds / 4
 
-        return await alternate(sizes.rounds, own, {PEER: theirs})
+    async def own() -> Figures:
+        return {label: (await ours.load(1, 1, seconds))[0].percentile_ms(50)}
+
+    async def peer() -> Figures:
+        return {label: (await leader.load(tuning, 1, seconds)).percentile_ms(50)}
 
     async with deployed(Table) as ours, tuned_syncobj.leader() as leader:
-        return await compare(CLIENTS, sizes.seconds) + await compare(1, sizes.seconds / 4)
+        tuning = await _best_tuning(leader, 1, seconds / 2)
+        return await alternate(sizes.rounds, own, {PEER: peer})
+
+
+async def _best_tuning(leader: tuned_syncobj.Leader, clients: int, seconds: float) -> Any:
+    tuning = await leader.best_tuning(clients, seconds)
+    print(f"the best tuning of {PEER} for {clients} at a time: {tuning}", file=sys.stderr)
+    return tuning
+
+
+async def _rate(deployment: Deployment, connections: int, seconds: float) -> Figures:
+    load, cpu_us = await deployment.load(CLIENTS, connections, seconds)
+    if cpu_us is None:
+        raise SystemExit("a member was silent or restarted during a load; use a quiet host")
+    kind = "batching" if connections == 1 else "independent"
+    return _figures(load, kind) | {f"{CLIENTS} {kind} clients: CPU time per call, µs": cpu_us}
+
+
+def _figures(load: ClosedLoopResult, kind: str) -> Figures:
+    return {
+        f"{CLIENTS} {kind} clients: calls per second": load.operations_per_second,
+        f"{CLIENTS} {kind} clients: 99th percentile, ms": load.percentile_ms(99),
+    }
 
 
 async def outage(sizes: Sizes) -> list[Row]:
@@ -310,7 +317,7 @@ def copies_of(status: raycons.ClusterStatus) -> list[raycons.ObjectStatus]:
     return [each.state_machine for each in status.replicas if each.state_machine is not None]
 
 
-PARTS = {part.__name__: part for part in (calls, peer, outage, restart, large)}
+PARTS = {part.__name__: part for part in (independent, batching, single, outage, restart, large)}
 
 
 def run_parts(parts: dict[str, Any], kind: Any, description: str) -> None:
