@@ -22,13 +22,11 @@ from raycons.features.buckets.addresses import is_in_cloud
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.hosts import inspect_hosts, on_every_node
 from raycons.runtime.cluster.lifecycle import data_roots
-from raycons.runtime.cluster.markers import read_marker
+from raycons.runtime.cluster.markers import data_root, recorded_root
 from raycons.runtime.cluster.member_actors import (
     CALLS,
     PAUSE_S,
-    MemberActors,
-    cluster_spec_of,
-    find_cluster,
+    find_member_actors,
 )
 from raycons.runtime.cluster.ray_connection.connecting import is_head_lost, unwrap_ray_error
 from raycons.runtime.cluster.settings import ClusterSettings
@@ -145,7 +143,7 @@ async def as_backup(
         return
     from raycons.features.archive.copying import write_backup
 
-    root = Path(path) if path else directory.default_root()  # /tmp may be small, or in memory
+    root = data_root(path)  # /tmp may be small, or in memory
     await asyncio.to_thread(make_directory, root)
     with tempfile.TemporaryDirectory(prefix=".copy-", dir=root) as scratch:
         file = Path(scratch, "backup")
@@ -210,9 +208,7 @@ def _end_of_program() -> None:
 
 def local_link(name: str, path: str | None) -> Link | None:
     """The newest link beside the cluster's stores on this host."""
-    marker = read_marker(name)
-    place = path or (marker.path if marker is not None else None)
-    found = directory.find(Path(place) if place else directory.default_root(), name)
+    found = directory.find(recorded_root(name, path), name)
     return _newest(_link_reader()([str(each.path) for each in found], ""))
 
 
@@ -236,10 +232,7 @@ async def stored_link(name: str, path: str | None) -> Link | None:
 async def _statuses(name: str) -> list[dict[str, Any]]:
     """What the members say that serve, and answer soon."""
     with contextlib.suppress(MembersMissing):
-        found = await find_cluster(name, REST_S)
-        if found:
-            actors = MemberActors(cluster_spec_of(name, next(iter(found.values())).introduction))
-            actors.add(found)
+        if (actors := await find_member_actors(name, REST_S)) is not None:
             statuses = await actors.statuses(STATUS_S)
             return [said for said in statuses.values() if said["state"] == "serving"]
     return []

@@ -84,9 +84,7 @@ def address(url: object) -> str:
         parts = urlsplit(text)
     except ValueError:
         raise BadArgument(f"archive={text!r}: {expected}") from None
-    if (
-        has_credentials(parts.scheme, parts.netloc) or parts.query
-    ):  # the address is stored, and shown
+    if has_credentials(parts.scheme, parts.netloc) or parts.query:  # it is stored, and shown
         raise BadArgument(
             "the archive's address contains credentials or options: set them in the environment, "
             "as for the cloud's own tools"

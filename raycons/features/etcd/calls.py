@@ -28,18 +28,6 @@ def parse_message(kind: Any, data: bytes) -> Message:
         raise StatusError(Status(Code.INTERNAL, text)) from None
 
 
-async def first_completed[T](*works: Coroutine[Any, Any, T]) -> T:
-    """The outcome of the work that ends first; the others are cancelled."""
-    tasks = [*map(asyncio.create_task, works)]
-    try:
-        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        return next(task for task in tasks if task in done).result()
-    finally:
-        for task in tasks:
-            task.cancel()
-            task.add_done_callback(lambda done: done.cancelled() or done.exception())
-
-
 class GatewayTasks:
     """The tasks of a gateway."""
 

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from typing import Any
 
 from raycons.errors import Overloaded, RayconsError
-from raycons.features.etcd.calls import first_completed
 from raycons.features.etcd.identity import GatewayIdentity
 from raycons.features.etcd.store import RETRY_S, EtcdStore
+from raycons.util.tasks import first_completed
 
 PROBE_S = 0.5  # between two reads, and between two questions to a member while a read waits
 LEADERLESS_S = 3.0  # without an answer to a read, whatever the members say
@@ -62,8 +62,6 @@ class LeaderMonitor:
                 await asyncio.sleep(_OWN_S)
             return await self._client.inspect(member, timeout_s=timeout_s)
 
-        status = await first_completed(
-            *map(ask, reachable), ask(0)
-        )  # 0: also one that connects later
+        status = await first_completed(*map(ask, reachable), ask(0))  # 0: one that connects later
         # With separate roles, a replica goes on naming a leader that has lost its quorum.
         return {**status, "leader": 0} if self._store.leaderless.is_set() else status

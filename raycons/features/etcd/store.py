@@ -10,7 +10,6 @@ from msgspec.structs import asdict, replace
 
 from raycons import errors
 from raycons.features.etcd import statuses
-from raycons.features.etcd.calls import first_completed
 from raycons.features.etcd.server.contract import Code, StatusError
 from raycons.features.kv.deferred import with_deleted_counts
 from raycons.features.kv.pages import LimitedRangePager, RangePager
@@ -38,6 +37,7 @@ from raycons.runtime.state_machines.kv.etcd.messages import (
 from raycons.runtime.state_machines.kv.formats import AnyOperation
 from raycons.runtime.state_machines.kv.mvcc.history_details import Span
 from raycons.runtime.state_machines.kv.mvcc.ranges import pairs_bytes
+from raycons.util.tasks import first_completed
 
 RETRY_S = 0.1  # the pause after a question that no leader answered
 MAX_RANGE_BYTES = 512 * 1024 * 1024  # of one response

@@ -12,6 +12,7 @@ from raycons.features.etcd.ranges import range_end_of
 from raycons.features.etcd.schema import Message, message_class
 from raycons.features.etcd.server.contract import Call
 from raycons.features.etcd.store import EtcdStore
+from raycons.util.tasks import ignore_outcome
 
 MAX_WATCHES = 200_000  # of a gateway
 
@@ -40,9 +41,8 @@ class WatchStream:
         self._watchers: dict[int, Watcher] = {}
         self._ids: dict[Watcher, tuple[int, bytes]] = {}  # also as an encoded response
         self._next_id = 0
-        self._silent: dict[
-            Watcher, bool
-        ] = {}  # want notices; whether without events since the last
+        # Those that want notices, and whether each has had no events since the last one.
+        self._silent: dict[Watcher, bool] = {}
         self._progress_requested = False
         self._progress_due = asyncio.Event()
 
@@ -60,7 +60,7 @@ class WatchStream:
             await progress
         finally:
             progress.cancel()
-            progress.add_done_callback(lambda done: done.cancelled() or done.exception())
+            ignore_outcome(progress)
             for watcher in [*self._ids]:
                 self._remove(watcher)
 

@@ -97,25 +97,26 @@ async def find_live_members(
         raise silent from None
     found = await find_members(cluster_spec.name, "", ids, rest_s)
     ours = {id: each for id, each in found.items() if _is_of(cluster_spec, each.introduction.uuid)}
-    uuids = {without_run(each.introduction.uuid) for each in found.values()}
-    if not ours and cluster_spec.cluster_uuid in uuids:
+    if ours:
+        return ours
+    if cluster_spec.cluster_uuid in {
+        without_run(each.introduction.uuid) for each in found.values()
+    }:
         raise ClusterLost(
             f"cluster {cluster_spec.name!r} has lost the disks that this handle was using, and "
             "has resumed from its archive; writes that `sync` had not confirmed may be missing: "
             f"call connect({cluster_spec.name!r}) to get a new handle"
         )
-    if found and not ours:
+    if found:
         raise ClusterLost(
             f"cluster {cluster_spec.name!r} of this handle ({cluster_spec.uuid}) is gone; another "
             f"one has since started under its name: call connect({cluster_spec.name!r}) to use it"
         )
-    if not ours and cluster_spec.settings.storage == "memory" and not ids:
+    if cluster_spec.settings.storage == "memory" and not ids:
         raise ClusterLost(
             f"cluster {cluster_spec.name!r} was in memory and has no member left; its data is gone"
         )
-    if not ours:
-        raise Unavailable(await _unreachable_reason(cluster_spec.name, ids))
-    return ours
+    raise Unavailable(await _unreachable_reason(cluster_spec.name, ids))
 
 
 def _is_of(cluster_spec: ClusterSpec, uuid: str) -> bool:
@@ -156,11 +157,6 @@ async def _unreachable_reason(name: str, ids: Sequence[PeerId]) -> str:
             f"cluster {name!r} has no member at the moment; its supervisor is running and may be "
             "starting some: try again"
         )
-    return stopped_error(name)
-
-
-def stopped_error(name: str) -> str:
-    """The error for a cluster that has neither members nor a supervisor."""
     return (
         f"cluster {name!r} has no members: it was stopped or ended; raycons.start({name!r}) "
         "resumes it"
@@ -344,7 +340,7 @@ async def _accepts_connections(at: Address) -> bool:
     try:
         async with asyncio.timeout(CONNECT_S):
             await probe(at.host, at.port)
-    except OSError, TimeoutError:
+    except OSError:  # also a TimeoutError
         return False
     return True
 

@@ -61,14 +61,15 @@ async def wait_for_machines(
 ) -> None:
     """Wait until Ray has enough hosts for the members of a new cluster.
 
-    An existing cluster needs only the hosts with its data. Raises MembersMissing after `timeout_s`.
+    With one machine, it checks nothing. An existing cluster needs only the hosts with its data.
+    Raises MembersMissing after `timeout_s`.
     """
     clock = asyncio.get_running_loop().time
     deadline = clock() + timeout_s
-    while not await call_in_thread(running_members, name):
+    while machines > 1 and not await call_in_thread(running_members, name):
         hosts = await inspect_hosts(name, settings)
         there = usable(hosts)
-        if len(there) >= machines or any(map(_has_cluster, hosts)):
+        if len(there) >= machines or any(it.stores or it.marker or it.elsewhere for it in hosts):
             return
         if clock() + POLL_S >= deadline:
             raise MembersMissing.timed_out(
@@ -78,10 +79,6 @@ async def wait_for_machines(
             )
         waits_for(name, f"{machines} hosts that can hold a member; Ray has {len(there)}")
         await asyncio.sleep(POLL_S)
-
-
-def _has_cluster(host: HostReport) -> bool:
-    return bool(host.stores or host.marker or host.elsewhere)
 
 
 def _unusable_hosts_note(hosts: list[HostReport]) -> str:

@@ -23,6 +23,7 @@ from raycons.errors import ClusterError, StoreError, StoreFormatMismatch, StoreL
 from raycons.runtime.cluster.markers import (
     ClusterMarker,
     can_write_marker,
+    data_root,
     read_marker,
     remove_marker,
     write_marker,
@@ -46,6 +47,7 @@ from raycons.runtime.store.clones import has_stores, host_id_location, renew_hos
 from raycons.runtime.store.free_space import why_unwritable
 from raycons.runtime.store.host import exists
 from raycons.runtime.transport.resolving import probe
+from raycons.util.tasks import first_completed
 
 log = logging.getLogger(__name__)
 
@@ -92,7 +94,7 @@ class HostReport(msgspec.Struct, frozen=True, kw_only=True):
 
 def look_here(cluster: str, path: str | None, node: str) -> HostReport:
     """Report on the host that this runs on."""
-    root = Path(path) if path else directory.default_root()
+    root = data_root(path)
     try:
         host = directory.host_id(root)
         directory.check_local_file_system(root)
@@ -158,7 +160,7 @@ def destroy_here(cluster: str, path: str | None, uuid: str) -> list[str]:
 
     `uuid`: only the stores of this cluster; "": all under the name, even unreadable ones.
     """
-    root = Path(path) if path else directory.default_root()
+    root = data_root(path)
     removed = []
     for found in directory.find(root, cluster):
         identity = found.identity
@@ -272,19 +274,9 @@ async def _on_every_node(
             answer = asyncio.get_running_loop().run_in_executor(_HERE, call)
         else:
             pinned = NodeAffinitySchedulingStrategy(node, soft=False)
-            asked = task.options(scheduling_strategy=pinned).remote(*arguments, node)
-            answer = asyncio.ensure_future(_await_result(asked))
-        silence = asyncio.ensure_future(_wait_until_raylet_down(raylet))
+            answer = task.options(scheduling_strategy=pinned).remote(*arguments, node)
         try:
-            first = asyncio.FIRST_COMPLETED
-            await asyncio.wait((answer, silence), timeout=timeout_s or TASK_S, return_when=first)
-            if not answer.done():
-                return None
-        finally:
-            answer.cancel()  # its result is no longer needed
-            silence.cancel()
-        try:
-            return answer.result()
+            return await first_completed(answer, _watch_raylet(raylet, timeout_s or TASK_S))
         except ray.exceptions.RayTaskError as error:
             raise unwrap_ray_error(error) from None  # the function's own error
         except ray.exceptions.RuntimeEnvSetupError as error:
@@ -295,21 +287,16 @@ async def _on_every_node(
     return dict(zip(nodes, await asyncio.gather(*map(run, alive)), strict=True))
 
 
-async def _wait_until_raylet_down(node: Mapping[str, Any]) -> None:
-    """Return as soon as the node's raylet accepts no connection."""
-    if not ray_connection_id():
-        await asyncio.Future()  # with Ray Client, this process reaches only the head
-    while True:
-        try:
-            async with asyncio.timeout(CONNECT_S):
-                await probe(node["NodeManagerAddress"], node["NodeManagerPort"])
-        except OSError:  # also a TimeoutError
-            return
-        await asyncio.sleep(CONNECT_S)
-
-
-async def _await_result(reference: Any) -> Any:
-    return await reference
+async def _watch_raylet(node: Mapping[str, Any], timeout_s: float) -> None:
+    """Return as soon as the node's raylet accepts no connection, or else after `timeout_s`."""
+    with contextlib.suppress(OSError):  # also a TimeoutError
+        async with asyncio.timeout(timeout_s):
+            if not ray_connection_id():
+                await asyncio.Future()  # with Ray Client, this process reaches only the head
+            while True:
+                async with asyncio.timeout(CONNECT_S):
+                    await probe(node["NodeManagerAddress"], node["NodeManagerPort"])
+                await asyncio.sleep(CONNECT_S)
 
 
 async def inspect_hosts(cluster: str, settings: ClusterSettings) -> list[HostReport]:
@@ -398,7 +385,7 @@ def _renew_task(path: str | None, shared: Mapping[str, str], node: str) -> str:
     if node not in shared:
         return ""
     try:
-        return renew_host_id(Path(path) if path else directory.default_root(), shared[node])
+        return renew_host_id(data_root(path), shared[node])
     except StoreError:
         return ""
 
@@ -409,8 +396,7 @@ def _unresponsive_report(node: str) -> HostReport:
 
 
 async def destroy_everywhere(cluster: str, path: str | None, uuid: str = "") -> list[str]:
-    """Delete the cluster's stores on every living host, as `destroy_here`; return the deleted
-    paths.
+    """Run `destroy_here` on every living host, and return the deleted paths.
 
     Raises ClusterError if a living host did not answer.
     """
@@ -435,8 +421,7 @@ async def kill_orphans_everywhere(cluster: str, path: str | None) -> None:
 
 
 def _end_orphans_task(cluster: str, path: str | None, node: str) -> None:
-    root = Path(path) if path else directory.default_root()
-    for found in directory.find(root, cluster):
+    for found in directory.find(data_root(path), cluster):
         if kill_orphan(found.path):
             log.warning("event=orphan-ended store=%s", found.path)
 

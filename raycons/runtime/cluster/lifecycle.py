@@ -10,7 +10,6 @@ import logging
 import os
 import warnings
 from collections.abc import Awaitable, Callable, Collection, Coroutine
-from functools import partial
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -46,17 +45,19 @@ from raycons.runtime.cluster.member_actors import (
     PAUSE_S,
     ClusterSpec,
     MemberActors,
+    end_actor,
     find_member_actors,
     kill_members,
 )
 from raycons.runtime.cluster.naming import check_name, running_clusters
 from raycons.runtime.cluster.own_home import check_own_home
 from raycons.runtime.cluster.ray_connection.connecting import (
+    actor_result,
     join_ray,
     shutdown_unused_ray,
     unwrap_ray_error,
 )
-from raycons.runtime.cluster.ray_connection.nodes import ON_HEAD
+from raycons.runtime.cluster.ray_connection.nodes import run_on_head
 from raycons.runtime.cluster.ray_connection.shipping import lacks_raycons, worker_runtime_env
 from raycons.runtime.cluster.settings import COMPARED, ClusterSettings
 from raycons.runtime.cluster.supervision.initial_state import InitialState
@@ -64,10 +65,8 @@ from raycons.runtime.cluster.supervision.opening import free_stores
 from raycons.runtime.member.ray_support.lookup import (
     actor_named,
     call_in_thread,
-    translate_ray_error,
 )
-from raycons.runtime.member.ray_support.naming import NAMESPACE, supervisor_name
-from raycons.runtime.member.ray_support.portable import portable
+from raycons.runtime.member.ray_support.naming import supervisor_name
 from raycons.runtime.member.ray_support.rediscovery import REPLY_TIMEOUT_S
 from raycons.runtime.member.ray_support.releases import check_release
 from raycons.runtime.store.host import expanded
@@ -111,18 +110,35 @@ async def start(
     """
     import ray
 
-    attempt = partial(
-        _start_and_open,
-        name,
-        settings,
-        supervisor_class,
-        configure,
-        timeout_s,
-        asked,
-        client,
-        machines,
-        prepare,
-    )
+    async def attempt() -> Connection:
+        if prepare is not None:
+            supervisor = await supervisor_with_hosts(
+                name, settings, supervisor_class, machines, timeout_s
+            )
+            await prepare(supervisor, timeout_s)
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + timeout_s
+        silent = "Ray or the cluster's supervisor is not responding"
+        async with with_deadline(
+            timeout_s, f"cluster {name!r} did not start: {silent}", ClusterError, MARGIN_S
+        ):
+            await wait_for_machines(name, settings, machines, timeout_s)
+            supervisor = await _supported_supervisor(name, supervisor_class)
+            if prepare is None:  # an archive brings the data to any home
+                await check_own_home(name, settings, supervisor)
+            cluster_spec = await _start(supervisor, settings, deadline, asked)
+            await configure(supervisor, deadline - clock())
+            if settings.path is None and settings.storage == "disk":
+                await _warn_of_other_root(name, supervisor)
+            connection = await Connection.open(cluster_spec, client, timeout_s=deadline - clock())
+            try:
+                await warn_of_shared_hosts(connection.cluster_spec, connection.client)
+                await _emit_warnings(supervisor, connection.client)
+            except BaseException:
+                connection.client.drop()
+                raise
+            return connection
+
     try:
         return await shutdown_ray_on_failure(with_raycons(attempt))
     except ClusterHeld as held:
@@ -156,45 +172,6 @@ async def with_raycons[T](attempt: Callable[[], Awaitable[T]]) -> T:
     return await attempt()
 
 
-async def _start_and_open(
-    name: str,
-    settings: ClusterSettings,
-    supervisor_class: type,
-    configure: Configure,
-    timeout_s: float,
-    asked: Collection[str],
-    client: ClientSettings | None,
-    machines: int,
-    prepare: Configure | None,
-) -> Connection:
-    if prepare is not None:
-        supervisor = await supervisor_with_hosts(
-            name, settings, supervisor_class, machines, timeout_s
-        )
-        await prepare(supervisor, timeout_s)
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + timeout_s
-    silent = f"cluster {name!r} did not start: Ray or the cluster's supervisor is not responding"
-    async with with_deadline(timeout_s, silent, ClusterError, MARGIN_S):
-        if machines > 1:
-            await wait_for_machines(name, settings, machines, timeout_s)
-        supervisor = await _supported_supervisor(name, supervisor_class)
-        if prepare is None:  # an archive brings the data to any home
-            await check_own_home(name, settings, supervisor)
-        cluster_spec = await _start(supervisor, settings, deadline - loop.time(), asked)
-        await configure(supervisor, deadline - loop.time())
-        if settings.path is None and settings.storage == "disk" and "RAYCONS_HOME" in os.environ:
-            await _warn_of_other_root(name, supervisor)
-        connection = await Connection.open(cluster_spec, client, timeout_s=deadline - loop.time())
-        try:
-            await warn_of_shared_hosts(connection.cluster_spec, connection.client)
-            await _emit_warnings(supervisor, connection.client)
-        except BaseException:
-            connection.client.drop()
-            raise
-        return connection
-
-
 async def restore(
     name: str,
     settings: ClusterSettings,
@@ -209,16 +186,9 @@ async def restore(
     `timeout_s` is for the hosts, and for a leader once the state is loaded. Raises ClusterExists,
     MembersMissing, ClusterError.
     """
-    import ray
-
     supervisor = await supervisor_with_hosts(name, settings, supervisor_class, machines, timeout_s)
-    try:
-        cluster_spec = await _await(supervisor.restore.remote(settings, timeout_s, seed))
-    except ray.exceptions.RayTaskError as error:
-        raise unwrap_ray_error(error) from None
-    except ray.exceptions.RayError as error:
-        what = "the supervisor died while restoring the cluster; restore it again"
-        raise ClusterError(f"{what}: {error}") from error
+    died = "the supervisor died while restoring the cluster; restore it again"
+    cluster_spec = await actor_result(supervisor.restore.remote(settings, timeout_s, seed), died)
     return await Connection.open(cluster_spec, None, timeout_s=timeout_s)
 
 
@@ -228,8 +198,7 @@ async def supervisor_with_hosts(
     """The cluster's supervisor, once Ray has `machines` hosts."""
     silent = f"cluster {name!r} was not restored or started: Ray is not responding"
     async with with_deadline(timeout_s, silent, ClusterError, MARGIN_S):
-        if machines > 1:
-            await wait_for_machines(name, settings, machines, timeout_s)
+        await wait_for_machines(name, settings, machines, timeout_s)
         return await _supported_supervisor(name, kind)
 
 
@@ -242,59 +211,38 @@ async def _supported_supervisor(name: str, kind: type) -> Any:
 
         return raycons.__version__
 
-    supervisor = await call_in_thread(_supervisor, check_name(name), kind)
+    actor_name = supervisor_name(check_name(name))
+    supervisor = await call_in_thread(
+        lambda: run_on_head(kind, actor_name, name, worker_runtime_env())
+    )
     with contextlib.suppress(ray.exceptions.RayError):  # the next call reports it
         check_release(name, "the supervisor", await supervisor.__ray_call__.remote(version))
     return supervisor
 
 
-def _supervisor(name: str, kind: type) -> Any:
-    import ray
-
-    made = ray.remote(num_cpus=0, max_restarts=-1, max_task_retries=0)(portable(kind)).options(
-        # Nothing can be repaired without Ray's head. If another host is cut off, Ray restarts its
-        # actors only after a minute.
-        resources={ON_HEAD: 0.001},
-        name=supervisor_name(name),
-        namespace=NAMESPACE,
-        lifetime="detached",
-        get_if_exists=True,
-        runtime_env=worker_runtime_env() or {},
-    )
-    try:
-        return made.remote(name)
-    except (ray.exceptions.RayError, ConnectionError) as error:
-        raise translate_ray_error(error) from error
-
-
 async def _start(
-    supervisor: Any, settings: ClusterSettings, timeout_s: float, asked: Collection[str]
+    supervisor: Any, settings: ClusterSettings, deadline: float, asked: Collection[str]
 ) -> ClusterSpec:
     import ray
 
-    clock = asyncio.get_running_loop().time
-    deadline = clock() + timeout_s
-    for left in reversed(range(CALLS)):
+    clock, calls = asyncio.get_running_loop().time, 0
+    while True:
         try:
-            cluster_spec: ClusterSpec = await supervisor.start.remote(
-                settings, deadline - clock(), asked
-            )
+            spec: ClusterSpec = await supervisor.start.remote(settings, deadline - clock(), asked)
+            return spec
         except ray.exceptions.RayTaskError as error:
-            if _WINDOW_OF_0_10 in str(error.cause):
-                # During a rolling upgrade, a supervisor of 0.10.0 compares with its own default.
-                raft = replace(settings.raft, max_inflight_messages=SMALL_WINDOW)
-                settings = replace(settings, raft=raft)
-                return await _start(supervisor, settings, deadline - clock(), asked)
-            raise unwrap_ray_error(error) from None
+            if _WINDOW_OF_0_10 not in str(error.cause):
+                raise unwrap_ray_error(error) from None
+            # During a rolling upgrade, a supervisor of 0.10.0 compares with its own default.
+            raft = replace(settings.raft, max_inflight_messages=SMALL_WINDOW)
+            settings = replace(settings, raft=raft)
         except ray.exceptions.RayError as error:
+            calls += 1
+            if calls == CALLS or not isinstance(error, ray.exceptions.ActorUnavailableError):
+                what = "the supervisor died while starting the cluster"
+                raise ClusterError(f"{what}: {error}") from error
             # Ask again: if the lost call did start the cluster, this one finds it running.
-            if left and isinstance(error, ray.exceptions.ActorUnavailableError):
-                await asyncio.sleep(PAUSE_S)
-                continue
-            what = "the supervisor died while starting the cluster"
-            raise ClusterError(f"{what}: {error}") from error
-        break
-    return cluster_spec
+            await asyncio.sleep(PAUSE_S)
 
 
 async def _emit_warnings(supervisor: Any, client: AsyncClient) -> None:
@@ -302,20 +250,19 @@ async def _emit_warnings(supervisor: Any, client: AsyncClient) -> None:
     import ray
 
     with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
-        for note in await asyncio.wait_for(_await(supervisor.notes.remote()), NOTES_S):
+        for note in await asyncio.wait_for(supervisor.notes.remote(), NOTES_S):
             if note != NO_PERSISTENCE_WARNING or not client.has_archive:  # that outlives Ray
                 warnings.warn(note, stacklevel=3)
 
 
 async def _warn_of_other_root(name: str, supervisor: Any) -> None:
-    """Warn if the data is not in this process's RAYCONS_HOME, because Ray's nodes have another
-    one.
-    """
+    """Warn if this process has a RAYCONS_HOME, but Ray's nodes keep the data in another one."""
     import ray
 
-    ours = os.environ["RAYCONS_HOME"]
+    if (ours := os.environ.get("RAYCONS_HOME")) is None:
+        return
     with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
-        theirs = await asyncio.wait_for(_await(supervisor.default_root.remote()), NOTES_S)
+        theirs = await asyncio.wait_for(supervisor.default_root.remote(), NOTES_S)
         if theirs != str(expanded(ours).absolute()):
             warnings.warn(
                 f"RAYCONS_HOME={ours} is not used: Ray was already running, and the data of "
@@ -376,7 +323,9 @@ async def _stop(name: str, features: StopHooks, *, destroy: bool, path: str | No
     if not destroy and (members := await _responsive_members(name)) is not None:
         check_stop_keeps_data(members.cluster_spec, await members.statuses())
     await features.before_supervisor(name)
-    ran = await _stop_supervisor(name)
+    supervisor = await call_in_thread(actor_named, supervisor_name(name))
+    if ran := supervisor is not None:  # first, or it would restore the members that end next
+        await end_actor(supervisor, supervisor.halt, HALT_S)
     actors, lost = await _responsive_members(name), ""
     await features.before_members(name, actors)
     if actors is not None:
@@ -401,9 +350,7 @@ async def _stop(name: str, features: StopHooks, *, destroy: bool, path: str | No
 
 
 async def _responsive_members(name: str) -> MemberActors | None:
-    """The members that serve under `name`; None if there are actors, but no member answers in
-    time.
-    """
+    """The members that serve under `name`; None if there are none, or none answers in time."""
     clock = asyncio.get_running_loop().time
     deadline = clock() + REPLY_TIMEOUT_S
     while True:
@@ -413,25 +360,6 @@ async def _responsive_members(name: str) -> MemberActors | None:
             if clock() >= deadline:
                 return None
         await asyncio.sleep(PAUSE_S)
-
-
-async def _stop_supervisor(name: str) -> bool:
-    """Prevent the supervisor from restoring members that are about to end; return whether it
-    existed.
-    """
-    import ray
-
-    supervisor = await call_in_thread(actor_named, supervisor_name(name))
-    if supervisor is None:
-        return False
-    with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
-        await asyncio.wait_for(_await(supervisor.halt.remote()), HALT_S)
-    ray.kill(supervisor, no_restart=True)
-    return True
-
-
-async def _await(reference: Any) -> Any:
-    return await reference
 
 
 async def data_roots(name: str) -> set[str | None]:

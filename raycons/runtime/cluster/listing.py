@@ -11,7 +11,7 @@ import msgspec
 from raycons.errors import ClusterNotFound
 from raycons.runtime.cluster.deadline import with_deadline
 from raycons.runtime.cluster.hosts import on_every_node
-from raycons.runtime.cluster.markers import read_marker
+from raycons.runtime.cluster.markers import read_marker, recorded_root
 from raycons.runtime.cluster.naming import is_valid_name, running_clusters, running_members
 from raycons.runtime.cluster.ray_connection.connecting import join_ray
 from raycons.runtime.cluster.store_holders import LockHolder, format_time, lock_holder_of
@@ -131,9 +131,7 @@ def local_clusters() -> list[StoredCluster]:
 
 def local_cluster(name: str, path: str | None = None) -> StoredCluster | None:
     """The data of one cluster on this host, in `path` or where its marker points; None: nothing."""
-    marker = read_marker(name)
-    place = path or (marker.path if marker is not None else None)
-    root = Path(place) if place else directory.default_root()
+    marker, root = read_marker(name), recorded_root(name, path)
     paths = [
         found.path
         for found in directory.find(root, name)

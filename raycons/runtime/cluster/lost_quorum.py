@@ -8,21 +8,21 @@ import asyncio
 import contextlib
 import shlex
 from collections.abc import Coroutine, Mapping, Sequence, Set
-from typing import Any
+from typing import Any, NoReturn
 
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration
 from raycons.errors import ClusterError, MembersMissing, RayconsError
 from raycons.runtime.cluster.hosts import HostReport, inspect_hosts
 from raycons.runtime.cluster.member_actors import ClusterSpec, MemberActors
+from raycons.runtime.cluster.member_statuses import Statuses, has_state
 from raycons.runtime.cluster.ray_connection.addresses import is_head_down
 from raycons.runtime.cluster.settings import ClusterSettings
 from raycons.runtime.cluster.status import has_quorum, leader_status, newest_configuration
 from raycons.runtime.member.ray_support.lookup import call_in_thread
 from raycons.runtime.member.spec import MemberState
 from raycons.runtime.transport.contract import PeerId
-
-Statuses = Mapping[PeerId, Mapping[str, Any]]
+from raycons.util.tasks import first_completed
 
 WITHOUT_STORE = (MemberState.VACANT, MemberState.RETIRED)
 FIRST_CHECK_S = 0.5  # a healthy cluster has usually answered by then
@@ -104,12 +104,8 @@ def last_copy(statuses: Statuses) -> PeerId:
     """
     if not any("missing_file" in said for said in statuses.values()):
         return 0
-    applied = {
-        id: said["applied"]
-        for id, said in statuses.items()
-        if "applied" in said and said.get("duty", "all") in ("all", "replica")
-    }
-    return max(applied, key=applied.__getitem__, default=0)
+    copies = [id for id, said in statuses.items() if "applied" in said and has_state(said)]
+    return max(copies, key=lambda id: statuses[id]["applied"], default=0)
 
 
 def lost_by_stop_note(name: str, statuses: Statuses) -> str:
@@ -190,19 +186,10 @@ def _may_be_newer(said: Mapping[str, Any], best: Mapping[str, Any]) -> bool:
 
 async def unless_quorum_lost[T](cluster_spec: ClusterSpec, waiting: Coroutine[Any, Any, T]) -> T:
     """The result of `waiting`, which needs a quorum; raises MembersMissing if that is lost."""
-    result = asyncio.ensure_future(waiting)
-    loss = asyncio.ensure_future(_wait_for_loss(cluster_spec))
-    try:
-        await asyncio.wait([result, loss], return_when=asyncio.FIRST_COMPLETED)
-        if result.done():
-            return result.result()
-        raise MembersMissing(loss.result())
-    finally:
-        result.cancel()
-        loss.cancel()
+    return await first_completed(waiting, _raise_at_loss(cluster_spec))
 
 
-async def _wait_for_loss(cluster_spec: ClusterSpec) -> str:
+async def _raise_at_loss(cluster_spec: ClusterSpec) -> NoReturn:
     import ray
 
     actors = MemberActors(cluster_spec)
@@ -211,8 +198,9 @@ async def _wait_for_loss(cluster_spec: ClusterSpec) -> str:
         # Without Ray nothing is known to be lost, and the members may still serve.
         with contextlib.suppress(RayconsError, RuntimeError, ray.exceptions.RayError):
             if not await call_in_thread(is_head_down) and (note := await _look(actors)):
-                return note
+                break
         await asyncio.sleep(CHECK_S)
+    raise MembersMissing(note)
 
 
 async def _look(actors: MemberActors) -> str:

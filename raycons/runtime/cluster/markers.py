@@ -58,6 +58,17 @@ def read_marker(name: str) -> ClusterMarker | None:
         return ClusterMarker(name=name, problem=f"{file}: {error}")
 
 
+def data_root(path: str | None) -> Path:
+    """The data root for the setting `path`."""
+    return Path(path) if path else directory.default_root()
+
+
+def recorded_root(name: str, path: str | None) -> Path:
+    """The data root of a cluster: `path`, or else the one that this host has recorded."""
+    marker = read_marker(name)
+    return data_root(path or (marker.path if marker is not None else None))
+
+
 def can_write_marker() -> bool:
     """Whether this host can record a cluster, that is, write into its default root."""
     root = directory.default_root()
@@ -95,7 +106,7 @@ def remove_marker(name: str, path: str | None, uuid: str) -> str:
     found = read_marker(name)
     if found is None or (uuid and found.uuid != uuid):
         return ""
-    if not found.problem and _root(found.path) != _root(path):
+    if not found.problem and data_root(found.path) != data_root(path):
         return ""  # its stores are in another place, and still exist
     file = _file(name)
     file.unlink(missing_ok=True)
@@ -108,7 +119,3 @@ def remove_marker(name: str, path: str | None, uuid: str) -> str:
 
 def _file(name: str) -> Path:
     return directory.replica_path(directory.default_root(), name, 0).parent / MARKER
-
-
-def _root(path: str | None) -> Path:
-    return Path(path) if path else directory.default_root()

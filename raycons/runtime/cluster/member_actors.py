@@ -52,9 +52,7 @@ class ClusterSpec(msgspec.Struct, frozen=True, kw_only=True):
         return without_run(self.uuid)
 
     def member_spec(self, id: PeerId, duty: Duty = Duty.ALL) -> MemberSpec:
-        """The constructor argument of one member; `duty` is for a store that is about to be
-        created.
-        """
+        """The constructor argument of one member; `duty` matters only for a new store."""
         settings = self.settings
         return MemberSpec(
             cluster=self.name,
@@ -133,7 +131,7 @@ class MemberActors:
         except ValueError as error:
             raise ClusterError(f"replica {id} still has an actor under its name") from error
         self._handles[id] = handle
-        return await self._member_info(handle, self._failure(id, "did not start"))
+        return await _member_info(handle, self._failure(id, "did not start"))
 
     async def create_store(self, id: PeerId) -> MemberInfo:
         """Let a vacant member create its store."""
@@ -148,7 +146,7 @@ class MemberActors:
         """Give a member with a new store a piece of a backup."""
         member = self._handles[id]
         failure = f"replica {id} could not be restored"
-        await self._call(member.load.remote(number, piece), MAKE_S, failure)
+        await _call(member.load.remote(number, piece), MAKE_S, failure)
 
     async def bootstrap(
         self,
@@ -185,30 +183,18 @@ class MemberActors:
         lost = False
         for _ in range(CALLS):
             try:
-                done: MemberInfo = await self._call(ask(member), MAKE_S, failure)
+                done: MemberInfo = await _call(ask(member), MAKE_S, failure)
                 return done
             except ClusterError as error:
                 if not (lost or _is_lost(error)):
                     raise
                 lost = True
-                introduction = await self._member_info(member, failure)
+                introduction = await _member_info(member, failure)
                 if introduction.state is reached:
                     return introduction
                 if not _is_lost(error):
                     raise
         raise ClusterError(f"{failure}: Ray lost {CALLS} calls")
-
-    async def _member_info(self, member: Any, failure: str) -> MemberInfo:
-        """A member's introduction; the question is repeated if Ray loses it."""
-        for left in reversed(range(CALLS)):
-            try:
-                said: MemberInfo = await self._call(member.introduce.remote(), MAKE_S, failure)
-                return said
-            except ClusterError as error:
-                if not (left and _is_lost(error)):
-                    raise
-                await asyncio.sleep(PAUSE_S)
-        raise AssertionError("unreachable")
 
     async def write_markers(self, hosts: Iterable[str]) -> dict[str, str]:
         """Let every living host record the cluster, and the hosts of its members.
@@ -224,9 +210,7 @@ class MemberActors:
         return await write_markers(marker.with_hosts(hosts))
 
     async def send_addresses(self, addresses: dict[PeerId, Address]) -> None:
-        """Send every member the addresses of the others; a member that misses this finds them
-        itself.
-        """
+        """Send every member the others' addresses. One that misses this finds them itself."""
         for handle in self._handles.values():
             handle.locate.remote(addresses)
 
@@ -235,7 +219,7 @@ class MemberActors:
         if (member := self._handles.get(id)) is None:
             return False
         try:
-            await self._call(member.keep_gateways.remote(order), CLOSE_S, f"replica {id} failed")
+            await _call(member.keep_gateways.remote(order), CLOSE_S, f"replica {id} failed")
         except ClusterError as error:
             log.warning(
                 "event=gateways-not-kept cluster=%s error=%s", self.cluster_spec.name, error
@@ -248,28 +232,22 @@ class MemberActors:
         failure = f"replica {id} could not record its archive"
         if (member := self._handles.get(id)) is None:
             raise ClusterError(f"{failure}: it has no actor")
-        await self._call(member.keep_link.remote(link), CLOSE_S, failure)
+        await _call(member.keep_link.remote(link), CLOSE_S, failure)
 
     async def statuses(self, within_s: float = STATUS_S) -> dict[PeerId, dict[str, Any]]:
         """The status of each member; a silent one is unreachable or gone."""
         ids = self.ids
-        answers = await asyncio.gather(*(self._status(id, within_s) for id in ids))
+        answers = await asyncio.gather(*(self.status(id, within_s) for id in ids))
         return dict(zip(ids, answers, strict=True))
 
     async def status(self, id: PeerId, within_s: float = STATUS_S) -> dict[str, Any]:
         """The status of one member, as in `statuses`."""
-        if id not in self._handles:
-            return {"id": id, "state": "gone", "reason": "it has no actor"}
-        return await self._status(id, within_s)
-
-    async def _status(self, id: PeerId, within_s: float = STATUS_S) -> dict[str, Any]:
         import ray
 
-        handle = self._handles[id]
+        if (handle := self._handles.get(id)) is None:
+            return {"id": id, "state": "gone", "reason": "it has no actor"}
         try:
-            status: dict[str, Any] = await asyncio.wait_for(
-                _await(handle.status.remote()), within_s
-            )
+            status: dict[str, Any] = await asyncio.wait_for(handle.status.remote(), within_s)
         except ray.exceptions.ActorUnavailableError:
             return {"id": id, "state": "unreachable", "reason": "its process is being restarted"}
         except ray.exceptions.ActorDiedError, ray.exceptions.ActorUnschedulableError:
@@ -288,35 +266,48 @@ class MemberActors:
 
     async def close(self, ids: Iterable[PeerId]) -> None:
         """Let members write everything to disk, then end their actors for good."""
-        await asyncio.gather(*(self._close(id) for id in ids))
+        handles = [self._handles.pop(id) for id in ids if id in self._handles]
+        await asyncio.gather(*(end_actor(each, each.close, CLOSE_S) for each in handles))
 
-    async def _close(self, id: PeerId) -> None:
-        import ray
+    async def close_all(self) -> None:
+        """Close all members, and wait until Ray has released their names. Raises ClusterError."""
+        await self.close(self.ids)
+        await _wait_for_names_released(self.cluster_spec.name)
 
-        handle = self._handles.pop(id, None)
-        if handle is None:
-            return
-        with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
-            await asyncio.wait_for(_await(handle.close.remote()), CLOSE_S)
-        ray.kill(handle, no_restart=True)
 
-    async def wait_for_names_released(self) -> None:
-        """Wait until Ray has released the names of ended actors. Raises ClusterError at a
-        deadline.
-        """
-        await wait_for_names_released(self.cluster_spec.name)
+async def end_actor(actor: Any, last_method: Any, timeout_s: float) -> None:
+    """Kill an actor for good, after its `last_method` has had `timeout_s` to finish."""
+    import ray
 
-    async def _call(self, reference: Any, seconds: float, failure: str) -> Any:
-        import ray
+    with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
+        await asyncio.wait_for(last_method.remote(), timeout_s)
+    ray.kill(actor, no_restart=True)
 
+
+async def _member_info(member: Any, failure: str) -> MemberInfo:
+    """A member's introduction; the question is repeated if Ray loses it."""
+    for left in reversed(range(CALLS)):
         try:
-            return await asyncio.wait_for(_await(reference), seconds)
-        except ray.exceptions.RayTaskError as error:
-            raise ClusterError(f"{failure}: {error.cause}") from error
-        except TimeoutError as error:
-            raise ClusterError.timed_out(f"{failure} within {seconds:.0f} s") from error
-        except ray.exceptions.RayError as error:
-            raise ClusterError(f"{failure}: {error}") from error
+            said: MemberInfo = await _call(member.introduce.remote(), MAKE_S, failure)
+            return said
+        except ClusterError as error:
+            if not (left and _is_lost(error)):
+                raise
+            await asyncio.sleep(PAUSE_S)
+    raise AssertionError("unreachable")
+
+
+async def _call(reference: Any, seconds: float, failure: str) -> Any:
+    import ray
+
+    try:
+        return await asyncio.wait_for(reference, seconds)
+    except ray.exceptions.RayTaskError as error:
+        raise ClusterError(f"{failure}: {error.cause}") from error
+    except TimeoutError as error:
+        raise ClusterError.timed_out(f"{failure} within {seconds:.0f} s") from error
+    except ray.exceptions.RayError as error:
+        raise ClusterError(f"{failure}: {error}") from error
 
 
 def may_have_executed(error: ClusterError) -> bool:
@@ -333,10 +324,6 @@ def _is_lost(error: ClusterError) -> bool:
     return isinstance(error.__cause__, ray.exceptions.ActorUnavailableError)
 
 
-async def _await(reference: Any) -> Any:
-    return await reference
-
-
 async def kill_members(name: str) -> bool:
     """End every member actor of the cluster for good; returns whether there was any.
 
@@ -350,11 +337,11 @@ async def kill_members(name: str) -> bool:
         handle = await call_in_thread(actor_named, member_name(name, id))
         if handle is not None:
             ray.kill(handle, no_restart=True)
-    await wait_for_names_released(name)
+    await _wait_for_names_released(name)
     return bool(ids)
 
 
-async def wait_for_names_released(name: str) -> None:
+async def _wait_for_names_released(name: str) -> None:
     """Wait until Ray has released the names of ended actors. Raises ClusterError at a deadline."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + GONE_S
@@ -364,12 +351,12 @@ async def wait_for_names_released(name: str) -> None:
         await asyncio.sleep(0.05)
 
 
-async def find_member_actors(name: str) -> MemberActors | None:
+async def find_member_actors(name: str, rest_s: float = REPLY_TIMEOUT_S) -> MemberActors | None:
     """The members that serve under `name`, found through their actors; None if there are none.
 
     Raises MembersMissing; see `find_cluster`.
     """
-    found = await find_cluster(name)
+    found = await find_cluster(name, rest_s)
     if not found:
         return None
     actors = MemberActors(cluster_spec_of(name, next(iter(found.values())).introduction))
@@ -390,12 +377,8 @@ async def find_cluster(name: str, rest_s: float = REPLY_TIMEOUT_S) -> dict[PeerI
             f"no member of cluster {name!r} is responding, although replicas {ids} have an actor; "
             "they may be starting, paused or overloaded: try again"
         )
-    first = next(iter(found.values()), None)
-    return {
-        id: each
-        for id, each in found.items()
-        if first is not None and each.introduction.uuid == first.introduction.uuid
-    }
+    uuid = next((each.introduction.uuid for each in found.values()), None)
+    return {id: each for id, each in found.items() if each.introduction.uuid == uuid}
 
 
 def cluster_spec_of(name: str, introduction: MemberInfo) -> ClusterSpec:

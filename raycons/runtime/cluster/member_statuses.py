@@ -29,6 +29,7 @@ PROBE_S = 0.4  # for a host to accept or refuse a connection
 REST_S = 0.9  # for a member whose host does
 
 Status = Mapping[str, Any]
+Statuses = Mapping[PeerId, Status]
 
 
 class PortState(enum.Enum):
@@ -87,6 +88,11 @@ def has_answered(said: Status) -> bool:
     return said["state"] not in ("unreachable", "gone")
 
 
+def has_state(said: Status) -> bool:
+    """Whether a member applies the log; with separate roles, only the replicas do."""
+    return said.get("duty", "all") in ("all", "replica")
+
+
 def unresponsive_status(id: PeerId) -> Status:
     """The status of a member that does not answer."""
     return {"id": id, "state": "unreachable", "reason": "it is not responding"}
@@ -108,9 +114,7 @@ def with_port_state(said: Status, port_state: PortState, at: Address | None) -> 
     if port_state is PortState.SILENT:
         reason = f"its host, {at.host}, is not responding"
         return {**said, "state": "unreachable", "reason": reason}
-    if (
-        port_state is PortState.OPEN and said["state"] == "gone"
-    ):  # Ray may take a living host for dead
+    if port_state is PortState.OPEN and said["state"] == "gone":  # Ray may be wrong about a host
         return {**said, "state": "unreachable", "reason": "its process is not responding"}
     return said
 
@@ -166,11 +170,8 @@ async def _probe_ports(
         *(_probe_port(members.get(id), within_s) for id in (*quiet, *heard))
     )
     found, control = port_states[: len(quiet)], port_states[len(quiet) :]
-    if control and all(port_state is PortState.SILENT for port_state in control):
-        return [
-            PortState.UNKNOWN if port_state is PortState.SILENT else port_state
-            for port_state in found
-        ]
+    if {*control} == {PortState.SILENT}:
+        return [PortState.UNKNOWN if each is PortState.SILENT else each for each in found]
     return found
 
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from raycons.config import MIB
 from raycons.errors import PythonMismatch
+from raycons.runtime.cluster.member_statuses import Statuses, has_state
 
 if TYPE_CHECKING:
     from raycons.runtime.cluster.member_actors import ClusterSpec
@@ -124,9 +125,9 @@ def _stopped_notes(name: str, copies: Mapping[int, ObjectStatus]) -> list[str]:
     return notes
 
 
-def check_code_can_run(statuses: Mapping[int, Mapping[str, Any]]) -> None:
+def check_code_can_run(statuses: Statuses) -> None:
     """Raise PythonMismatch if so many replicas need the old code that no majority can serve."""
-    replicas = [each for each in statuses.values() if each.get("duty", "all") in ("all", "replica")]
+    replicas = [*filter(has_state, statuses.values())]
     reasons = [each["reason"].partition(": ") for each in replicas if each["state"] == "failed"]
     stuck = [text for kind, _, text in reasons if kind in ("PythonMismatch", "PackageMismatch")]
     if stuck and 2 * len(stuck) >= len(replicas):

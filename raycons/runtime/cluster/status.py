@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Sequence, Set
 from html import escape
 from itertools import combinations
 from statistics import median_low
@@ -13,6 +13,7 @@ import msgspec
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.paxos.multipaxos.ballots import ballot_text
+from raycons.runtime.cluster.member_statuses import Status, Statuses
 from raycons.runtime.cluster.objects import ObjectStatus, object_notes
 from raycons.runtime.cluster.troubles import (
     CATCHING_UP,
@@ -164,20 +165,20 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 def summarize(
     cluster_spec: ClusterSpec,
-    answers: Mapping[PeerId, Mapping[str, Any]],
+    answers: Statuses,
     notes: tuple[str, ...],
     asked: PeerId = 0,
     known: Configuration = NO_MEMBER,
-    gateway_urls: Callable[[Mapping[PeerId, Mapping[str, Any]]], tuple[str, ...]] = lambda _: (),
+    gateway_urls: Callable[[Statuses], tuple[str, ...]] = lambda _: (),
 ) -> ClusterStatus:
     """The cluster's status, from its members' answers; `asked` is the member that the client uses.
 
     `known` is the last known configuration, for moments in which no member answers.
     """
     leader = leader_status(answers)
-    newest = leader if leader is not None else _newest(answers)
-    configuration = configuration_of(newest) if newest is not None else known
-    commit = int(newest.get("commit", 0)) if newest is not None else 0  # a proxy leader has none
+    newest = leader or _newest(answers)
+    configuration = configuration_of(newest) if newest else known
+    commit = int(newest.get("commit", 0))  # a proxy leader has none
     answers = retire_rejected(configuration, answers)
     serving = {id: said for id, said in answers.items() if said["state"] == "serving"}
     troubles = find_troubles(configuration, serving, leader, brief_s(cluster_spec.settings.raft))
@@ -196,10 +197,10 @@ def summarize(
         name=cluster_spec.name,
         uuid=cluster_spec.cluster_uuid,
         leader=int(leader["id"]) if leader is not None and leader["role"] == "leader" else 0,
-        term=int(newest["term"]) if newest is not None else 0,
-        ballot=str(newest.get("ballot", "")) if newest is not None else "",
+        term=int(newest.get("term", 0)),
+        ballot=str(newest.get("ballot", "")),
         commit=commit,
-        configuration_index=int(newest["configuration_index"]) if newest is not None else 0,
+        configuration_index=int(newest.get("configuration_index", 0)),
         voters=tuple(sorted(configuration.voters)),
         tolerates=max(at_least, tolerated_in(configuration, healthy)),
         machines=machine_count(configuration),
@@ -245,7 +246,7 @@ def _slow_disk_notes(replicas: Sequence[ReplicaStatus]) -> list[str]:
     return notes
 
 
-def _archive_status(answers: Mapping[PeerId, Mapping[str, Any]]) -> ArchiveStatus | None:
+def _archive_status(answers: Statuses) -> ArchiveStatus | None:
     """What the member with the latest news says."""
     known = [said for said in answers.values() if said.get("archive")]
     if not known:
@@ -261,98 +262,71 @@ def _archive_status(answers: Mapping[PeerId, Mapping[str, Any]]) -> ArchiveStatu
     )
 
 
-def _newest(answers: Mapping[PeerId, Mapping[str, Any]]) -> Mapping[str, Any] | None:
+def _newest(answers: Statuses) -> Status:
+    """The status with the newest configuration; empty if no member has one."""
     said = [answer for answer in answers.values() if "configuration" in answer]
-    return max(
-        said,
-        key=lambda each: (int(each["configuration_index"]), int(each.get("commit", 0))),
-        default=None,
-    )
+    return max(said, key=lambda it: (it["configuration_index"], it.get("commit", 0)), default={})
 
 
 def _replica(
     id: PeerId,
     configuration: Configuration,
-    said: Mapping[str, Any] | None,
+    said: Status | None,
     commit: int,
     trouble: str,
 ) -> ReplicaStatus:
     peer = configuration.peer(id)
-    listed = "" if peer is None else peer.role.name.lower()
-    duty = Duty.ALL if peer is None else peer.duty
     if said is None:
-        return ReplicaStatus(
-            id=id,
-            state="gone",
-            reason="it has no actor",
-            duty=duty.name.lower(),
-            listed=listed,
-            host="" if peer is None else peer.host,
-        )
-    known = {
-        field: said[field]
-        for field in ReplicaStatus.__struct_fields__
-        if field in said and field not in ("lag", "connections")
-    }
-    if peer is not None:
-        known["duty"] = duty.name.lower()  # a member without a store does not know it
-    status = msgspec.convert({**known, "listed": listed, "trouble": trouble}, ReplicaStatus)
+        said = {"id": id, "state": "gone", "reason": "it has no actor"}
+        said |= {"host": peer.host} if peer else {}
+    fields = {**said, "listed": "", "trouble": trouble, "lag": 0}
+    if peer is not None:  # a member without a store does not know its duty
+        fields |= {"listed": peer.role.name.lower(), "duty": peer.duty.name.lower()}
     if said["state"] != "serving":
-        return status
-    if "log_last" not in said:  # a proxy leader
-        return msgspec.structs.replace(status, connections=tuple(said.get("connections", ())))
-    return msgspec.structs.replace(
-        status,
-        lag=max(0, commit - int(said["applied"])),
-        log_entries=int(said["log_last"]) - int(said["log_first"]) + 1,
-        snapshot_index=int(said["log_first"]) - 1,
-        connections=tuple(said.get("connections", ())),
-    )
+        fields["connections"] = ()
+    elif "log_last" in said:  # a proxy leader has no log
+        fields["lag"] = max(0, commit - said["applied"])
+        fields["log_entries"] = said["log_last"] - said["log_first"] + 1
+        fields["snapshot_index"] = said["log_first"] - 1
+    return msgspec.convert(fields, ReplicaStatus)
 
 
 def has_quorum(configuration: Configuration, healthy: Collection[PeerId]) -> bool:
-    """Whether these voters contain quorums of both phases, so that the group survives a lost
-    leader.
+    """Whether these voters contain quorums of both phases, so that they survive a lost leader.
 
-    Then no acknowledged write is lost either, because a phase-1 quorum intersects every phase-2
-    quorum.
+    No acknowledged write is lost then, because each phase-1 quorum intersects each of phase 2.
     """
     if not configuration.voters:
         return False
     return configuration.quorums.prepares(healthy) and configuration.quorums.chooses(healthy)
 
 
-def tolerated_losses(configuration: Configuration, healthy: frozenset[PeerId]) -> int:
-    """The number of healthy voters that the group can lose, in the worst case, without stopping.
+def tolerated_in(configuration: Configuration, healthy: frozenset[PeerId]) -> int:
+    """The number of healthy members that the group can lose, in the worst case, without stopping.
 
     -1 if it has stopped already.
 
     >>> from raycons.consensus.configuration import Peer, Role
     >>> three = Configuration(tuple(Peer(id, 0, Role.VOTER) for id in (1, 2, 3)), next_id=4)
-    >>> [tolerated_losses(three, frozenset(ids)) for ids in ({1, 2, 3}, {1, 2}, {1})]
+    >>> [tolerated_in(three, frozenset(ids)) for ids in ({1, 2, 3}, {1, 2}, {1})]
     [1, 0, -1]
     """
-    return _tolerated(configuration, [{id} for id in healthy & configuration.electors])
+    return _tolerated(configuration, [{id} for id in healthy])
 
 
 def _tolerated(configuration: Configuration, groups: Sequence[Set[PeerId]]) -> int:
-    """The number of these sets of voters that the group can lose in the worst case."""
+    """How many of these sets of members it can lose; with separate roles, the minimum over all."""
+    voting = [each & configuration.electors for each in groups if each & configuration.electors]
     losses = 0
-    while losses <= len(groups) and all(
+    while losses <= len(voting) and all(
         has_quorum(configuration, frozenset().union(*rest))
-        for rest in combinations(groups, len(groups) - losses)
+        for rest in combinations(voting, len(voting) - losses)
     ):
         losses += 1
-    return losses - 1
-
-
-def tolerated_in(configuration: Configuration, healthy: frozenset[PeerId]) -> int:
-    """As `tolerated_losses`, but with separate roles the minimum over all roles."""
-    spare = tolerated_losses(configuration, healthy)
     if configuration.has_separate_roles:
-        for duty in NEEDED:
-            spare = min(spare, len(configuration.playing(duty) & healthy) - 1)
-    return spare
+        for players in map(configuration.playing, NEEDED):
+            losses = min(losses, sum(not players.isdisjoint(each) for each in groups))
+    return losses - 1
 
 
 def tolerated_machines(configuration: Configuration, healthy: frozenset[PeerId]) -> int:
@@ -367,12 +341,7 @@ def tolerated_machines(configuration: Configuration, healthy: frozenset[PeerId])
     >>> on("a", "b", "c"), on("a", "a", "b"), on("a", "a", "a")
     (1, 0, 0)
     """
-    spare = _tolerated(configuration, _by_machine(configuration, healthy & configuration.electors))
-    if configuration.has_separate_roles:
-        for duty in NEEDED:
-            players = configuration.playing(duty) & healthy
-            spare = min(spare, len(_by_machine(configuration, players)) - 1)
-    return spare
+    return _tolerated(configuration, _by_machine(configuration, healthy))
 
 
 def _by_machine(configuration: Configuration, ids: Set[PeerId]) -> list[set[PeerId]]:
@@ -419,7 +388,7 @@ def shared_host_warning(name: str, configuration: Configuration) -> str:
     )
 
 
-def leader_status(members: Mapping[int, Mapping[str, Any]]) -> Mapping[str, Any] | None:
+def leader_status(members: Statuses) -> Status | None:
     """The status that the leader reports; None if there is no leader.
 
     A disconnected leader continues to report itself as the leader for a while, so the highest term
@@ -432,7 +401,7 @@ def leader_status(members: Mapping[int, Mapping[str, Any]]) -> Mapping[str, Any]
     return max(leaders, key=lambda said: int(said.get("term", 0)))
 
 
-def _status_without_leader(members: Mapping[int, Mapping[str, Any]]) -> Mapping[str, Any] | None:
+def _status_without_leader(members: Statuses) -> Status | None:
     serving = {
         id: said
         for id, said in members.items()
@@ -444,19 +413,19 @@ def _status_without_leader(members: Mapping[int, Mapping[str, Any]]) -> Mapping[
     return newest if has_quorum(configuration_of(newest), serving.keys()) else None
 
 
-def configuration_of(status: Mapping[str, Any]) -> Configuration:
+def configuration_of(status: Status) -> Configuration:
     """The configuration inside a serving member's status."""
     return msgspec.convert(status["configuration"], Configuration)
 
 
-def newest_configuration(members: Mapping[int, Mapping[str, Any]]) -> Configuration | None:
+def newest_configuration(members: Statuses) -> Configuration | None:
     """The newest configuration that any serving member knows, committed or not."""
     known = [said for said in members.values() if "configuration" in said]
     newest = max(known, key=lambda said: int(said["configuration_index"]), default=None)
     return configuration_of(newest) if newest is not None else None
 
 
-def is_lost_in_memory(members: Mapping[int, Mapping[str, Any]]) -> bool:
+def is_lost_in_memory(members: Statuses) -> bool:
     """Whether a cluster in memory can never have a quorum again.
 
     A member that is vacant, or has no actor, has lost its data; a silent one may still have it.

@@ -25,7 +25,7 @@ from textwrap import shorten
 import msgspec
 
 from raycons.errors import BadArgument, ClusterHeld, StoreError
-from raycons.runtime.cluster.markers import read_marker
+from raycons.runtime.cluster.markers import recorded_root
 from raycons.runtime.member.ray_support.raylet import RAYLET_PID, is_raylet, raylet_of
 from raycons.runtime.store.directory import LOCK, default_root, find, replica_path
 from raycons.runtime.store.host import make_directory
@@ -109,9 +109,7 @@ def holding_ray_address(cluster: str, path: str | None = None) -> str:
     `path`: the data root of the cluster; None: where this host has recorded it.
     """
     try:
-        marker = read_marker(cluster)
-        place = path or (marker.path if marker is not None else None)
-        stores = find(Path(place) if place else default_root(), cluster)
+        stores = find(recorded_root(cluster, path), cluster)
         for locked in (_lock_path(cluster), *(store.path for store in stores)):
             with contextlib.suppress(OSError, ValueError, KeyError):
                 pid, raylet, _ = _locked_by(locked)
@@ -127,9 +125,7 @@ def _lock_path(cluster: str) -> Path:
 
 
 def lock_holder_of(store: Path) -> LockHolder | None:
-    """The holder of the store; None: none, a member of this Ray, or one that is invisible from
-    here.
-    """
+    """The holder of the store; None if it has none, or that is in this Ray or invisible."""
     try:
         pid, raylet, since = _locked_by(store)
     except OSError, ValueError:
@@ -140,14 +136,13 @@ def lock_holder_of(store: Path) -> LockHolder | None:
     if its.get("cluster-id") == _own_cluster():
         return None
     starter = next(iter(processes.ancestors(raylet)), 0)
+    # A session is named after the process that created it; any other parent took over later.
+    is_creator = its.get("session-name", "").endswith(f"_{starter}")
     return LockHolder(
         pid=pid,
         since=since,
         ray=its.get("gcs-address", ""),
-        # A session is named after the process that created it; any other parent took over later.
-        program=_command_line(starter)
-        if its.get("session-name", "").endswith(f"_{starter}")
-        else "",
+        program=_command_line(starter) if is_creator else "",
         program_pid=starter,
     )
 
@@ -166,18 +161,14 @@ def _locked_by(store: Path) -> tuple[int, int, float]:
 
 
 def kill_orphan(store: Path) -> bool:
-    """End the orphan that holds the store, if there is one; return whether the store is free
-    now.
-    """
+    """Kill the orphan that holds the store, if there is one; return whether that has freed it."""
     found = lock_holder_of(store)
     if found is None or not found.orphaned:
         return False
     with contextlib.suppress(OSError):
         watched = processes.watch(found.pid)
         try:
-            if (
-                lock_holder_of(store) == found
-            ):  # otherwise another process may have the number by now
+            if lock_holder_of(store) == found:  # or another process may have the number by now
                 os.kill(found.pid, signal.SIGKILL)
             return bool(select.select([watched], [], [], END_S)[0])
         finally:

@@ -7,20 +7,16 @@ brief lag changes the result.
 import math
 from collections.abc import Mapping
 from statistics import median_high
-from typing import Any
 
 from raycons.config import MIB
 from raycons.consensus.configuration import Configuration
+from raycons.runtime.cluster.member_statuses import Status, Statuses, has_state
 from raycons.runtime.transport.contract import PeerId
 
 CUT_OFF, CATCHING_UP, NO_ROOM = "cut off", "catching up", "no room"
 
-Status = Mapping[str, Any]
 
-
-def retire_rejected(
-    configuration: Configuration, statuses: Mapping[PeerId, Status]
-) -> dict[PeerId, Status]:
+def retire_rejected(configuration: Configuration, statuses: Statuses) -> dict[PeerId, Status]:
     """The same statuses, but a member counts as retired if a quorum rejects its store.
 
     One peer's rejection proves nothing, because that peer may be the old copy.
@@ -34,7 +30,7 @@ def retire_rejected(
     return judged
 
 
-def rejections(id: PeerId, serving: Mapping[PeerId, Status]) -> dict[PeerId, str]:
+def rejections(id: PeerId, serving: Statuses) -> dict[PeerId, str]:
     """The members that reject the present opening of this member's store, with their reasons."""
     reasons = {}
     for other, said in sorted(serving.items()):
@@ -51,7 +47,7 @@ def _rejected_by(reasons: Mapping[PeerId, str]) -> str:
 
 def find_troubles(
     configuration: Configuration,
-    serving: Mapping[PeerId, Status],
+    serving: Statuses,
     leader: Status | None,
     brief_s: float,
 ) -> dict[PeerId, str]:
@@ -82,13 +78,10 @@ def find_troubles(
 
 def _position(said: Status) -> float:
     """How far a member has followed the log. A proxy leader has none, and is never behind."""
-    has_state = said.get("duty", "all") in ("all", "replica")
-    return float(said.get("applied" if has_state else "commit", math.inf))
+    return float(said.get("applied" if has_state(said) else "commit", math.inf))
 
 
-def _in_minority(
-    id: PeerId, configuration: Configuration, serving: Mapping[PeerId, Status]
-) -> bool:
+def _in_minority(id: PeerId, configuration: Configuration, serving: Statuses) -> bool:
     """Whether broken links leave a member without a quorum, and without most serving voters."""
     voters = configuration.electors & serving.keys()
     reached = voters - {*serving[id].get("cut_off_from", ())}
@@ -97,7 +90,7 @@ def _in_minority(
     return not (configuration.quorums.prepares(reached) and configuration.quorums.chooses(reached))
 
 
-def trouble_notes(serving: Mapping[PeerId, Status], troubles: Mapping[PeerId, str]) -> list[str]:
+def trouble_notes(serving: Statuses, troubles: Mapping[PeerId, str]) -> list[str]:
     """A note for each trouble, rejection and dead task, and each disk too small for a snapshot."""
     notes = []
     for id, said in sorted(serving.items()):
@@ -128,7 +121,7 @@ def trouble_notes(serving: Mapping[PeerId, Status], troubles: Mapping[PeerId, st
     return notes
 
 
-def void_configuration_notes(serving: Mapping[PeerId, Status]) -> list[str]:
+def void_configuration_notes(serving: Statuses) -> list[str]:
     """A note for each proposer or acceptor that has another configuration than a replica.
 
     Up to 0.7.0, they could adopt a void change of members, which replicas never did.

@@ -82,8 +82,8 @@ def with_default_window(raft: RaftSettings, encoded_settings: bytes) -> RaftSett
 
     Their default was a fixed `SMALL_WINDOW`. If a user chooses that now, the settings say so.
     """
-    is_chosen = f'"{FIXED_WINDOW}":true'.encode() in encoded_settings
-    if raft.max_inflight_messages != SMALL_WINDOW or is_chosen:
+    stored = msgspec.json.decode(encoded_settings or b"{}")
+    if raft.max_inflight_messages != SMALL_WINDOW or stored.get(FIXED_WINDOW):
         return raft
     return msgspec.structs.replace(raft, max_inflight_messages=ADAPTIVE_WINDOW)
 

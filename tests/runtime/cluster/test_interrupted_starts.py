@@ -158,7 +158,7 @@ def test_a_start_without_any_settings_clears_no_cluster_that_may_have_served(
     for module in (hosts, lost_settings):
         monkeypatch.setattr(module, "on_every_node", on_every_node)
     monkeypatch.setattr(MemberActors, "statuses", statuses)
-    monkeypatch.setattr(MemberActors, "wait_for_names_released", nothing)
+    monkeypatch.setattr(member_actors, "_wait_for_names_released", nothing)
     monkeypatch.setattr(opening, "resume_members", nothing)
     monkeypatch.setattr(opening, "create_cluster", found_cluster)
 

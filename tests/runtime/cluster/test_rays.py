@@ -173,7 +173,7 @@ def test_the_slower_of_two_programs_joins_the_faster(
         return None
 
     monkeypatch.setattr("raycons.features.archive.lifecycle.link_of", no_archive)
-    monkeypatch.setattr(lifecycle, "_start_and_open", start)
+    monkeypatch.setattr(lifecycle, "with_raycons", start)
     monkeypatch.setattr(AsyncCluster, "_of", lambda connection: connection)
     monkeypatch.setattr(lifecycle, "shutdown_unused_ray", lambda: None)
     monkeypatch.setattr(lifecycle, "join_ray", lambda *cluster: joined.append(cluster))

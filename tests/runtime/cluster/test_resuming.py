@@ -80,6 +80,8 @@ def test_the_default_window_of_an_earlier_release_grows_but_a_chosen_one_does_no
     assert resume().raft == raycons.RaftSettings(election_timeout_s=2.0)
     file.write_bytes(hosts.encode_settings(resume(raft=fixed)))
     assert resume().raft == fixed
+    file.write_bytes(msgspec.json.format(file.read_bytes()))  # as an editor may leave it
+    assert resume().raft == fixed
 
 
 def test_requested_settings_are_adopted_or_refused(stopped: Path) -> None:

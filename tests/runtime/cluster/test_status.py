@@ -27,7 +27,6 @@ from raycons.runtime.cluster.status import (
     shared_host_warning,
     summarize,
     tolerated_in,
-    tolerated_losses,
 )
 from tests.recording import Recordings
 from tests.runtime.cluster.cluster_factory import ClusterFactory, is_healthy
@@ -253,9 +252,9 @@ def test_joint_configurations_tolerate_what_both_halves_do() -> None:
         Peer(id, 0, Role.VOTER if id > 2 else Role.LEARNER, leaving=id < 4) for id in range(1, 6)
     )
     joint = Configuration(peers, next_id=6)
-    assert tolerated_losses(joint, frozenset({1, 2, 3, 4, 5})) == 1
-    assert tolerated_losses(joint, frozenset({1, 2, 3, 4})) == 0
-    assert tolerated_losses(joint, frozenset({1, 2, 3})) == -1
+    assert tolerated_in(joint, frozenset({1, 2, 3, 4, 5})) == 1
+    assert tolerated_in(joint, frozenset({1, 2, 3, 4})) == 0
+    assert tolerated_in(joint, frozenset({1, 2, 3})) == -1
 
 
 @pytest.mark.parametrize(
@@ -271,7 +270,7 @@ def test_joint_configurations_tolerate_what_both_halves_do() -> None:
 def test_losses_are_counted_by_the_quorums(shape: Shape, healthy: set[int], losses: int) -> None:
     peers = tuple(Peer(id, 0, Role.VOTER) for id in range(1, 6))
     members = Configuration(peers, next_id=6, shape=shape)
-    assert tolerated_losses(members, frozenset(healthy)) == losses
+    assert tolerated_in(members, frozenset(healthy)) == losses
 
 
 def test_a_memory_cluster_is_lost_once_a_majority_has_lost_its_data() -> None:

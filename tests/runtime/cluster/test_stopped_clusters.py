@@ -77,7 +77,8 @@ def test_stopping_an_unknown_cluster_does_not_advise_starting_it(
 
     monkeypatch.setattr(lifecycle, "running_clusters", lambda: ["prod"])
     monkeypatch.setattr(joining, "running_clusters", lambda: ["prod"])
-    for step in ("_stop_supervisor", "_responsive_members", "kill_members", "_has_data_left"):
+    monkeypatch.setattr(lifecycle, "actor_named", lambda name: None)
+    for step in ("_responsive_members", "kill_members", "_has_data_left"):
         monkeypatch.setattr(lifecycle, step, nothing)
     monkeypatch.setattr(lifecycle, "data_roots", places)
     for step in ("call_in_thread", "stop_gateways", "archives.finish"):

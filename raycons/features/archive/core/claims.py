@@ -59,11 +59,16 @@ async def read_claims(bucket: Bucket) -> Claims:
         raise format.damaged(bucket.url, f"{format.claim_name(begun)} is missing")
     if not claimed:
         return Claims(None, 0)
-    stored = await bucket.get(format.claim_name(claimed))
-    if stored is None:
-        raise format.damaged(bucket.url, f"{format.claim_name(claimed)} is missing")
-    latest = format.decode_claim(stored, bucket.url, claimed)
+    latest = await read_claim(bucket, claimed)
     return Claims(latest, begun if begun >= latest.since and not latest.destroyed else 0)
+
+
+async def read_claim(bucket: Bucket, run: int) -> Claim:
+    """The claim of a run that must have one. Raises ArchiveError."""
+    stored = await bucket.get(format.claim_name(run))
+    if stored is None:
+        raise format.damaged(bucket.url, f"{format.claim_name(run)} is missing")
+    return format.decode_claim(stored, bucket.url, run)
 
 
 async def write_claim(bucket: Bucket, claim: Claim) -> bool:

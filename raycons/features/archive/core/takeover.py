@@ -26,6 +26,7 @@ from raycons.features.archive.core.claims import (
     Claims,
     Superseded,
     check_claim,
+    read_claim,
     read_claims,
     read_heartbeat,
     wait_for_turn,
@@ -306,10 +307,7 @@ async def rejoin_run(
     bucket: Bucket, link: Link, members: Members, runtime: Runtime, sizes: Sizes
 ) -> Writer | None:
     """Go on with the run of `link`, in place of a lost archiver; None if it never began."""
-    stored = await bucket.get(format.claim_name(link.run))
-    if stored is None:
-        raise format.damaged(bucket.url, f"{format.claim_name(link.run)} is missing")
-    claim = format.decode_claim(stored, bucket.url, link.run)
+    claim = await read_claim(bucket, link.run)
     if claim.token != link.token:
         raise Superseded(f"another cluster has claimed the archive {bucket.url}")
     if claim.server not in (UNSET, bucket.server):

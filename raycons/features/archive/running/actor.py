@@ -3,11 +3,8 @@
 from typing import Any
 
 from raycons.features.archive.running.messages import Ending, Progress, StartRequest
-from raycons.runtime.cluster.ray_connection.nodes import ON_HEAD
+from raycons.runtime.cluster.ray_connection.nodes import run_on_head
 from raycons.runtime.cluster.ray_connection.shipping import worker_runtime_env
-from raycons.runtime.member.ray_support.lookup import translate_ray_error
-from raycons.runtime.member.ray_support.naming import NAMESPACE
-from raycons.runtime.member.ray_support.portable import portable
 
 
 class Archiver:
@@ -70,17 +67,4 @@ def archiver_name(cluster: str) -> str:
 
 def run_archiver(cluster: str) -> Any:
     """The cluster's archiver, which is started unless it exists. May block."""
-    import ray
-
-    actor = ray.remote(num_cpus=0, max_restarts=-1, max_task_retries=0)(portable(Archiver)).options(
-        resources={ON_HEAD: 0.001},  # the one host that Ray cannot lose and go on
-        name=archiver_name(cluster),
-        namespace=NAMESPACE,
-        lifetime="detached",
-        get_if_exists=True,
-        runtime_env=worker_runtime_env() or {},
-    )
-    try:
-        return actor.remote(cluster)
-    except (ray.exceptions.RayError, ConnectionError) as error:
-        raise translate_ray_error(error) from error
+    return run_on_head(Archiver, archiver_name(cluster), cluster, worker_runtime_env())

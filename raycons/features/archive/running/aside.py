@@ -1,6 +1,4 @@
-"""Moves stores out of the way that the archive has replaced. They are kept for people to look
-at.
-"""
+"""Moves the stores that the archive has replaced out of the way, and keeps them for people."""
 
 import contextlib
 import logging
@@ -10,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from raycons.runtime.cluster.hosts import HostReport, on_every_node
-from raycons.runtime.cluster.markers import read_marker, remove_marker
+from raycons.runtime.cluster.markers import data_root, read_marker, remove_marker
 from raycons.runtime.member.serving.archiving import Link
 from raycons.runtime.member.spec import run_in, without_run
 from raycons.runtime.store import directory
@@ -59,7 +57,7 @@ async def set_aside(name: str, path: str | None, uuids: set[str]) -> None:
 def _set_aside_here(name: str, path: str | None, uuids: set[str], node: str) -> bool:
     marker = read_marker(name)
     for place in {path, None, marker.path if marker is not None else None}:
-        for found in directory.find(Path(place) if place else directory.default_root(), name):
+        for found in directory.find(data_root(place), name):
             if (found.identity.cluster_id if found.identity is not None else "") in uuids:
                 moved = directory.set_aside(found.path)
                 log.warning("event=store-set-aside store=%s now=%s", found.path, moved)

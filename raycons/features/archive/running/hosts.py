@@ -3,9 +3,7 @@
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Mapping
-from pathlib import Path
-from typing import Any
+from collections.abc import Callable, Iterator
 
 import msgspec
 from msgspec.structs import replace
@@ -29,14 +27,16 @@ from raycons.features.archive.settings import MAX_LAG_S, check_protocol
 from raycons.features.autostart import kill_programs
 from raycons.runtime.cluster.connection import open_client
 from raycons.runtime.cluster.hosts import HostReport, encode_settings, inspect_hosts
+from raycons.runtime.cluster.markers import data_root
 from raycons.runtime.cluster.member_actors import (
     ClusterSpec,
     MemberActors,
     find_member_actors,
     kill_members,
 )
+from raycons.runtime.cluster.member_statuses import Status, Statuses, has_state
 from raycons.runtime.cluster.naming import running_members
-from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
+from raycons.runtime.cluster.ray_connection.connecting import actor_result
 from raycons.runtime.cluster.settings import settings_for_restore
 from raycons.runtime.cluster.status import leader_status, newest_configuration, tolerated_in
 from raycons.runtime.cluster.supervision.initial_state import InitialState
@@ -47,14 +47,12 @@ from raycons.runtime.member.serving.archiving import Link
 from raycons.runtime.member.spec import with_run, without_run
 from raycons.runtime.member.storage.layout import EMPTY
 from raycons.runtime.state_machines.contract import STAMPED_FORMAT
-from raycons.runtime.store.host import default_root
 
 SLOW_HOSTS_S = 30.0  # the longest wait for hosts with disks, and at most half of the timeout
 LOOK_S = 1.0  # between two looks at members that have no leader
 WITHOUT_DATA = ("vacant", "made", "retired", "gone")  # states of members
 LOADED_PIECE_BYTES = 4 * MIB  # Ray's calls for one piece cost as much as storing a megabyte
-
-Statuses = Mapping[int, Mapping[str, Any]]
+_DIED = "the supervisor died during startup; start again"
 
 
 def newest_link(statuses: Statuses) -> Link | None:
@@ -110,7 +108,7 @@ class RayHosts:
         while True:
             try:
                 resuming = request.supervisor.resume.remote(request.settings, LOOK_S, request.asked)
-                return await self._whole(await _answer(resuming))
+                return await self._whole(await actor_result(resuming, _DIED))
             except ClusterNotFound:
                 return None
             except ClusterHeld:
@@ -192,7 +190,7 @@ class RayHosts:
         await asyncio.gather(*(actors.keep_link(id, link) for id in ids))
 
     async def set_aside(self) -> None:
-        await _answer(self._request.supervisor.halt.remote())
+        await actor_result(self._request.supervisor.halt.remote(), _DIED)
         if self.source is not None:
             await self.source.client.close()
         with contextlib.suppress(MembersMissing):
@@ -204,8 +202,7 @@ class RayHosts:
     # --- new members ------------------------------------------------------------------------------
 
     def sink(self) -> Scratch:
-        path = self._request.settings.path
-        parent = (Path(path) if path else default_root()) / self._name
+        parent = data_root(self._request.settings.path) / self._name
         remove_leftovers(parent)
         self._scratch = Scratch(parent)
         return self._scratch
@@ -229,11 +226,11 @@ class RayHosts:
             if settings.state_machine and self._scratch.version < STAMPED_FORMAT:
                 seed = seed._replace(has_older_object=True)
         check_protocol(settings.protocol)
-        await _answer(request.supervisor.halt.remote())
+        await actor_result(request.supervisor.halt.remote(), _DIED)
         await call_in_thread(kill_programs, self._name)  # they could only wait for earlier members
         uuid = with_run(claim.uuid, claim.run)
         founding = request.supervisor.found.remote(settings, request.timeout_s, uuid, seed)
-        self._cluster_spec = await _answer(founding)
+        self._cluster_spec = await actor_result(founding, _DIED)
         await self.close()
         return await self.resumed()
 
@@ -279,18 +276,6 @@ class RayHosts:
         self.progress = Progress("reads the archive", done_bytes, total_bytes)
 
 
-def _is_serving(said: Mapping[str, Any]) -> bool:
+def _is_serving(said: Status) -> bool:
     """Whether a member serves clients."""
-    return said["state"] == "serving" and said.get("duty", "all") in ("all", "replica")
-
-
-async def _answer(call: Any) -> Any:
-    """The result of a call to the supervisor."""
-    import ray
-
-    try:
-        return await call
-    except ray.exceptions.RayTaskError as error:
-        raise unwrap_ray_error(error) from None
-    except ray.exceptions.RayError as error:
-        raise ClusterError(f"the supervisor died during startup; start again: {error}") from error
+    return said["state"] == "serving" and has_state(said)

@@ -24,6 +24,7 @@ from raycons.runtime.member.protocol import (
 from raycons.runtime.member.serving.archiving import Link
 from raycons.runtime.store.directory import FORMAT
 from raycons.runtime.transport.contract import PeerId
+from raycons.util.tasks import ignore_outcome, wait_for_event
 
 REPORT_S = 1.5  # the longest time between two reports; a writer has news once a second
 ANSWER_S = 2.0  # for a member to confirm a report
@@ -68,7 +69,7 @@ class ClusterSource:
         while len(ahead) <= PIECES_AHEAD:
             reading = self._read_piece(copy, number + len(ahead), ahead[-1] if ahead else None)
             ahead.append(asyncio.create_task(reading))
-            ahead[-1].add_done_callback(lambda done: done.cancelled() or done.exception())  # unused
+            ignore_outcome(ahead[-1])
         piece = await ahead.popleft()
         if piece.final:
             ahead.clear()
@@ -92,7 +93,7 @@ class ClusterSource:
     async def wait(self, seconds: float, beyond: Index) -> None:
         if self.wanted <= beyond:
             self._is_wanted.clear()
-            await _set_within(self._is_wanted, seconds)
+            await wait_for_event(self._is_wanted, seconds)
 
     def hurry(self) -> None:
         """End the writer's present wait."""
@@ -125,7 +126,7 @@ class ClusterSource:
             while id in self.client.members and not self.client.closed:
                 self._news[id].clear()
                 is_known = await self._report(id, report())
-                await _set_within(self._news[id], REPORT_S if is_known else PAUSE_S)
+                await wait_for_event(self._news[id], REPORT_S if is_known else PAUSE_S)
         finally:
             listening.cancel()
             del self._news[id]
@@ -151,9 +152,3 @@ class ClusterSource:
                 self._is_wanted.set()
             else:
                 await asyncio.sleep(PAUSE_S)
-
-
-async def _set_within(event: asyncio.Event, seconds: float) -> None:
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            await event.wait()

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from raycons.config import MIB
 from raycons.features.archive.core.contract import Listed
+from raycons.util.tasks import ignore_outcome
 
 AHEAD_OBJECTS = 16
 AHEAD_BYTES = 12 * MIB
@@ -40,5 +41,5 @@ class Prefetching:
                 return
             name, size_bytes = self._expected.popleft()
             task = asyncio.create_task(self._get(name))
-            task.add_done_callback(lambda done: done.cancelled() or done.exception())  # if unused
+            ignore_outcome(task)
             self._ahead[name] = size_bytes, task

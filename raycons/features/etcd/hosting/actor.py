@@ -1,13 +1,12 @@
 """The Ray actor of an etcd gateway. Only its own process imports the gateway."""
 
 import asyncio
-import contextlib
 from typing import Any
 
 from raycons.errors import ClusterError
 from raycons.features.etcd.hosting.gateway_config import GatewayReport
 from raycons.features.etcd.settings import EtcdSettings
-from raycons.runtime.cluster.member_actors import GONE_S, ClusterSpec
+from raycons.runtime.cluster.member_actors import GONE_S, ClusterSpec, end_actor
 from raycons.runtime.member.ray_support.lookup import actor_named, actor_names, call_in_thread
 from raycons.runtime.member.ray_support.naming import NAMESPACE
 from raycons.runtime.member.ray_support.portable import portable
@@ -91,15 +90,8 @@ async def reload_gateway(name: str, timeout_s: float) -> str:
 
 async def stop_gateway(name: str) -> None:
     """Let a gateway free its port, then end its actor for good."""
-    import ray
-
-    actor = await call_in_thread(actor_named, name)
-    if actor is None:
-        return
-    with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
-        async with asyncio.timeout(CLOSE_S):
-            await actor.close.remote()
-    ray.kill(actor, no_restart=True)
+    if (actor := await call_in_thread(actor_named, name)) is not None:
+        await end_actor(actor, actor.close, CLOSE_S)
 
 
 async def stop_gateways(cluster: str) -> None:

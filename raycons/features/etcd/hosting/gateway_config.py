@@ -6,15 +6,13 @@ order that a quorum of members keeps beside their stores, and the highest number
 """
 
 import contextlib
-from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from raycons.features.etcd.settings import EtcdSettings
+from raycons.runtime.cluster.member_statuses import Status, Statuses
 from raycons.runtime.transport.contract import PeerId
-
-Statuses = Mapping[PeerId, Mapping[str, Any]]
 
 FIELD = "gateways"  # of a member's status, with its order
 
@@ -44,7 +42,7 @@ class GatewayReport(NamedTuple):
     problem: str  # why it does not listen
 
 
-def gateway_config_of(status: Mapping[str, Any]) -> GatewayConfig:
+def gateway_config_of(status: Status) -> GatewayConfig:
     """The config that a member stores.
 
     >>> gateway_config_of({"gateways": GatewayConfig(2).encoded()}).number
@@ -59,11 +57,8 @@ def gateway_config_of(status: Mapping[str, Any]) -> GatewayConfig:
 
 def newest_gateway_config(statuses: Statuses) -> GatewayConfig:
     """The config that counts, if the statuses are those of a quorum."""
-    return max(
-        map(gateway_config_of, statuses.values()),
-        key=lambda order: order.number,
-        default=GatewayConfig(),
-    )
+    configs = map(gateway_config_of, statuses.values())
+    return max(configs, key=lambda config: config.number, default=GatewayConfig())
 
 
 def gateway_hosts(statuses: Statuses) -> dict[PeerId, GatewayHost]:

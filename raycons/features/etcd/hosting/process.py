@@ -173,7 +173,7 @@ class ClusterMonitor:
 
     async def poll(self) -> None:
         """Join the next Ray, if the last one has ended. Raises ClusterLost."""
-        name = self._cluster_spec.name
+        name, settings = self._cluster_spec.name, self._cluster_spec.settings
         if self._client.closed:
             raise ClusterLost(f"cluster {name!r} ({self._cluster_spec.uuid}) and its data are gone")
         if self._client.reachable:
@@ -182,12 +182,9 @@ class ClusterMonitor:
             raise ClusterLost(f"cluster {name!r} was destroyed")
         try:
             async with self._client.companions[ClusterLocator].asking:
-                await call_in_thread(join_ray, name, self._cluster_spec.settings.path)
+                await call_in_thread(join_ray, name, settings.path)
         except ClusterError as error:
-            if (
-                isinstance(error, ClusterNotFound)
-                and self._cluster_spec.settings.storage == "memory"
-            ):
+            if isinstance(error, ClusterNotFound) and settings.storage == "memory":
                 raise ClusterLost(f"cluster {name!r} was in memory, and its Ray ended") from None
 
     def _is_marked(self) -> bool:

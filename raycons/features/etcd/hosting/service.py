@@ -5,6 +5,7 @@ whose process has ended. This task follows members to other hosts, and changes t
 """
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
@@ -25,13 +26,13 @@ from raycons.features.etcd.hosting.gateway_config import (
     GatewayConfig,
     GatewayHost,
     GatewayReport,
-    Statuses,
     gateway_config_of,
     gateway_hosts,
     newest_gateway_config,
 )
 from raycons.features.etcd.settings import EtcdSettings
 from raycons.runtime.cluster.member_actors import PAUSE_S, STATUS_S, MemberActors
+from raycons.runtime.cluster.member_statuses import Statuses
 from raycons.runtime.cluster.status import configuration_of, has_quorum, leader_status
 from raycons.runtime.cluster.supervision.service import Service
 from raycons.runtime.member.clock import boottime
@@ -123,8 +124,9 @@ class GatewayService(Service):
         self, group: _QuorumView, settings: EtcdSettings | None, deadline: float
     ) -> None:
         """Try the new settings first: members store only a config that has worked."""
-        if settings is not None:
-            _check_support(group)
+        protocol = group.actors.cluster_spec.settings.protocol
+        if settings is not None and protocol not in WITH_A_LOG:
+            raise Unsupported(needs_log_error(protocol))
         order = GatewayConfig(self._order.number + 1, settings)
         await stop_gateways(self._name)
         if problems := await self._reconcile(group, order, deadline):
@@ -216,11 +218,8 @@ class GatewayService(Service):
         await asyncio.gather(*map(stop_gateway, needless))
         problems: list[str] = []
         if order.settings is not None:
-            at = {
-                home.address: home
-                for id, home in gateway_hosts(group.statuses).items()
-                if id in listed
-            }
+            homes = gateway_hosts(group.statuses)
+            at = {home.address: home for id, home in homes.items() if id in listed}
             said = await asyncio.gather(
                 *(self._ensure_gateway(group.actors, order, home, deadline) for home in at.values())
             )
@@ -253,24 +252,15 @@ class GatewayService(Service):
         try:
             async with asyncio.timeout(max(PAUSE_S, deadline - boottime())):
                 while True:
-                    try:
+                    with contextlib.suppress(ray.exceptions.ActorUnavailableError):
                         report: GatewayReport = await actor.report.remote()
-                    except ray.exceptions.ActorUnavailableError:  # Ray restarts it
-                        await asyncio.sleep(PAUSE_S)
-                    else:
                         return report.problem
+                    await asyncio.sleep(PAUSE_S)  # Ray restarts it
         except TimeoutError:
             return "its gateway is starting, paused or overloaded"
         except ray.exceptions.RayError as error:
             self._actors.pop(name, None)
             return f"its gateway has ended ({str(error).strip().splitlines()[-1]})"
-
-
-def _check_support(group: _QuorumView) -> None:
-    """Raise Unsupported if the cluster cannot have gateways."""
-    cluster_spec = group.actors.cluster_spec
-    if cluster_spec.settings.protocol not in WITH_A_LOG:
-        raise Unsupported(needs_log_error(cluster_spec.settings.protocol))
 
 
 def needs_log_error(protocol: str) -> str:

@@ -10,7 +10,11 @@ import socket
 import time
 
 from raycons.errors import ClusterError
-from raycons.runtime.cluster.ray_connection.heads import ProbeResult, accepts_connections
+from raycons.runtime.cluster.ray_connection.heads import (
+    ProbeResult,
+    accepts_connections,
+    split_address,
+)
 from raycons.runtime.cluster.ray_connection.ray_record import read_ray_record
 from raycons.runtime.cluster.ray_connection.tokens import match_auth_mode, restore_auth_mode
 from raycons.runtime.cluster.store_holders import holding_ray_address
@@ -42,7 +46,7 @@ def address_to_join(cluster: str = "", path: str | None = None, uuid: str = "") 
     running = holding_ray_address(cluster, path) if cluster else ""
     if uuid and not running:
         running = next((it.head for it in local_endpoints() if without_run(it.uuid) == uuid), "")
-    return _any_local_ray(running) if chosen else _preferred_local_ray(running)
+    return _any_local_ray(running) if chosen else _first_head(running, *_long_lived_addresses())
 
 
 def is_long_lived(address: str) -> bool:
@@ -59,7 +63,7 @@ def is_head_down() -> bool:
     if (head := head_address()) is None:
         return False
     # It is empty during `ray.shutdown`, which waits long for a head that is down.
-    return not head or not accepts_connections(*_split_address(head))
+    return not head or not accepts_connections(*split_address(head))
 
 
 def is_node_gone() -> bool:
@@ -74,11 +78,6 @@ def is_node_gone() -> bool:
         except ConnectionRefusedError, FileNotFoundError:
             return True
     return False
-
-
-def _preferred_local_ray(preferred: str) -> str | None:
-    """The preferred Ray if there is one, or else one that was started to last and still runs."""
-    return _first_head(preferred, *_long_lived_addresses())
 
 
 def _long_lived_addresses() -> tuple[str | None, str | None]:
@@ -106,9 +105,8 @@ def _any_local_ray(preferred: str) -> str:
 
 def _first_head(*addresses: str | None) -> str | None:
     for address in filter(None, addresses):
-        host, port = _split_address(address)
         with contextlib.suppress(OSError):
-            if match_auth_mode(host, port, ProbeResult.HEAD) is ProbeResult.HEAD:
+            if match_auth_mode(*split_address(address), ProbeResult.HEAD) is ProbeResult.HEAD:
                 return address
     return None
 
@@ -118,7 +116,7 @@ def _check_address(address: str) -> str:
     named = f"RAY_ADDRESS={address}"
     scheme, separator, rest = address.rpartition("://")
     if scheme in ("http", "https"):
-        host = _bracket_ipv6(_split_address(rest.partition("/")[0])[0])
+        host = _bracket_ipv6(split_address(rest.partition("/")[0])[0])
         raise ClusterError(
             f"{named} is the address of a dashboard, which accepts Ray jobs (`ray job submit`); "
             f"connect to the head node instead: {host}:6379, unless `ray start` was given another "
@@ -126,7 +124,7 @@ def _check_address(address: str) -> str:
         )
     if separator and scheme != "ray":
         return address  # an extension of Ray handles this scheme
-    host, port = _split_address(rest)
+    host, port = split_address(rest)
     if not host or not 0 < port < 65536:
         usual = "ray://HOST:10001" if scheme else "HOST:6379"
         raise ClusterError(f"{named} needs a host and a port, as in {usual}")
@@ -185,15 +183,3 @@ def _await_node(named: str, host: str) -> None:
 def _bracket_ipv6(host: str) -> str:
     """The host as it stands before a port: an IPv6 address has brackets there."""
     return f"[{host}]" if ":" in host else host
-
-
-def _split_address(address: str) -> tuple[str, int]:
-    """Host and port; port 0 if it is missing or not a number.
-
-    >>> _split_address("[::1]:6379"), _split_address("head")
-    (('::1', 6379), ('head', 0))
-    """
-    host, separator, port = address.rpartition(":")
-    if not separator or port.endswith("]"):
-        return address.strip("[]"), 0
-    return host.strip("[]"), int(port) if port.isascii() and port.isdigit() else 0

@@ -1,6 +1,4 @@
-"""Connects this process to Ray: joins a running one or starts a local one; also handles Ray's
-errors.
-"""
+"""Connects this process to a running Ray, or starts a local one. Also translates Ray's errors."""
 
 import contextlib
 import faulthandler
@@ -8,8 +6,9 @@ import logging
 import os
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, wait
+from functools import partial
 from typing import Any
 
 from raycons.errors import ClusterError, ClusterNotFound, InsideRayWorker, Unavailable
@@ -230,26 +229,23 @@ def start_local_ray() -> None:
     try:
         with private_token(), contextlib.ExitStack() as undo:
             patches.skip_cloud_detection(undo)
-            _in_daemon_thread(lambda: _init("local", include_dashboard=False))
+            start = partial(_init, "local", include_dashboard=False)
+            if threading.current_thread() is threading.main_thread():
+                start()
+            else:
+                _start_daemon_thread(start).result()
     except Exception as error:  # Ray raises a plain Exception if one of its processes is late
         raise unwritable_token_error(error) or explain_refusal(error) from error
     _log_worker_deaths()
 
 
-def _in_daemon_thread(start: Callable[[], object]) -> None:
+def _start_daemon_thread(start: Callable[[], object]) -> Future[None]:
     """Call `start` in a thread that ends with the process.
 
     The kernel ends Ray's processes with the thread that started them. If that were a thread of an
     event loop's executor, they would end with `asyncio.run`, and the program would then wait for
     its Ray for a minute before it ends.
     """
-    if threading.current_thread() is threading.main_thread():
-        start()
-    else:
-        _start_daemon_thread(start).result()
-
-
-def _start_daemon_thread(start: Callable[[], object]) -> Future[None]:
     started: Future[None] = thread_locks.Future()
 
     def run() -> None:
@@ -422,7 +418,17 @@ def unwrap_ray_error(error: BaseException) -> BaseException:
     """The exception that an actor raised, without Ray's wrapping and remote traceback."""
     import ray
 
-    if isinstance(error, ray.exceptions.RayTaskError) and error.cause is not None:
-        cause: object = error.cause
-        return cause if isinstance(cause, BaseException) else error
-    return error
+    cause: object = error.cause if isinstance(error, ray.exceptions.RayTaskError) else None
+    return cause if isinstance(cause, BaseException) else error
+
+
+async def actor_result(call: Awaitable[Any], died: str) -> Any:
+    """The result of a call. Raises the actor's own error, or a ClusterError that says `died`."""
+    import ray
+
+    try:
+        return await call
+    except ray.exceptions.RayTaskError as error:
+        raise unwrap_ray_error(error) from None
+    except ray.exceptions.RayError as error:
+        raise ClusterError(f"{died}: {error}") from error

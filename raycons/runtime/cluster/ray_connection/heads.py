@@ -36,7 +36,6 @@ _POST, _HTTP, _HTTPS = b"\x83", b"\x86", b"\x87"  # headers from HPACK's static 
 
 # gRPC sends the trailers as plain text, without HPACK's compression.
 _STATUS = re.compile(rb"grpc-status[\x01\x02](\d{1,2})")
-_UNIMPLEMENTED, _UNAUTHENTICATED = 12, 16
 
 
 class ProbeResult(enum.Enum):
@@ -47,6 +46,9 @@ class ProbeResult(enum.Enum):
     SERVICE = "another service that speaks gRPC, such as Ray Client's"
     WEB = "a web server, such as Ray's dashboard"
     OTHER = "something else, or no answer in time"
+
+
+_BY_STATUS = {12: ProbeResult.SERVICE, 16: ProbeResult.REFUSAL}  # UNIMPLEMENTED, UNAUTHENTICATED
 
 
 def accepts_connections(host: str, port: int, within_s: float = CONNECT_S) -> bool:
@@ -80,10 +82,21 @@ def unreachable_head() -> str | None:
     return None if any(map(is_alive, known)) else next(iter(known), None)
 
 
+def split_address(address: str) -> tuple[str, int]:
+    """Host and port; port 0 if it is missing or not a number.
+
+    >>> split_address("[::1]:6379"), split_address("head")
+    (('::1', 6379), ('head', 0))
+    """
+    host, separator, port = address.rpartition(":")
+    if not separator or port.endswith("]"):
+        return address.strip("[]"), 0
+    return host.strip("[]"), int(port) if port.isascii() and port.isdigit() else 0
+
+
 def is_alive(head: str) -> bool:
     """Whether anything accepts a connection at the address of a head."""
-    host, _, port = head.rpartition(":")
-    return accepts_connections(host.strip("[]"), int(port) if port.isdecimal() else 0, HEAD_S)
+    return accepts_connections(*split_address(head), HEAD_S)
 
 
 def wait_for_exit(head: str) -> None:
@@ -95,9 +108,8 @@ def wait_for_exit(head: str) -> None:
 
 def is_responsive(head: str, within_s: float) -> bool:
     """Whether a head answers in time; one that is paused only accepts the connection."""
-    host, _, port = head.rpartition(":")
     try:
-        return probe(host.strip("[]"), int(port), within_s=within_s) is not ProbeResult.OTHER
+        return probe(*split_address(head), within_s=within_s) is not ProbeResult.OTHER
     except OSError:
         return False
 
@@ -131,19 +143,12 @@ def _read(connection: socket.socket, request: bytes, within_s: float) -> ProbeRe
         answer += part
         if answer.startswith(b"HTTP/1"):
             return ProbeResult.WEB
-        status = _STATUS.search(answer)
-        if status is not None:
-            return _classify_status(int(status[1]))
+        if status := _STATUS.search(answer):
+            # Any other status comes from a head that is not ready yet, for which Ray waits.
+            return _BY_STATUS.get(int(status[1]), ProbeResult.HEAD)
         if not part:
             break
     return ProbeResult.OTHER
-
-
-def _classify_status(status: int) -> ProbeResult:
-    if status == _UNAUTHENTICATED:
-        return ProbeResult.REFUSAL
-    # Any other status comes from a head that is not ready yet, for which Ray waits.
-    return ProbeResult.SERVICE if status == _UNIMPLEMENTED else ProbeResult.HEAD
 
 
 def _request(host: str, port: int, token: str | None, scheme: bytes) -> bytes:
@@ -176,12 +181,6 @@ def _text(text: bytes) -> bytes:
     >>> _text(b"ab"), _text(b"." * 300)[:3]
     (b'\x02ab', b'\x7f\xad\x01')
     """
-    length = len(text)
-    if length < 127:
-        return bytes([length]) + text
-    length -= 127
-    prefix = [127]
-    while length >= 128:
-        prefix.append(length % 128 + 128)
-        length //= 128
-    return bytes([*prefix, length]) + text
+    from hpack.hpack import encode_integer
+
+    return bytes(encode_integer(len(text), 7)) + text

@@ -20,7 +20,13 @@ from raycons.runtime.cluster.eligibility import (
 )
 from raycons.runtime.cluster.ray_connection import shipping
 from raycons.runtime.cluster.ray_connection.connecting import in_worker
-from raycons.runtime.member.ray_support.lookup import actor_names, call_in_thread
+from raycons.runtime.member.ray_support.lookup import (
+    actor_names,
+    call_in_thread,
+    translate_ray_error,
+)
+from raycons.runtime.member.ray_support.naming import NAMESPACE
+from raycons.runtime.member.ray_support.portable import portable
 from raycons.runtime.ray_internals import gcs
 from raycons.runtime.ray_internals.process import log_directory
 from raycons.runtime.system import processes
@@ -38,6 +44,28 @@ def ray_nodes() -> list[dict[str, Any]]:
     actor_names()  # `ray.nodes()` aborts a process that Ray's control plane no longer knows
     nodes: list[dict[str, Any]] = ray.nodes()  # type: ignore[no-untyped-call]
     return nodes
+
+
+def run_on_head(kind: type, name: str, cluster: str, environment: dict[str, Any] | None) -> Any:
+    """The lasting actor `name` of a cluster, which is started unless it exists. May block.
+
+    The head is the one host without which Ray cannot continue anyway. If another host is cut off,
+    Ray restarts its actors only after a minute.
+    """
+    import ray
+
+    actor = ray.remote(num_cpus=0, max_restarts=-1, max_task_retries=0)(portable(kind)).options(
+        resources={ON_HEAD: 0.001},
+        name=name,
+        namespace=NAMESPACE,
+        lifetime="detached",
+        get_if_exists=True,
+        runtime_env=environment or {},
+    )
+    try:
+        return actor.remote(cluster)
+    except (ray.exceptions.RayError, ConnectionError) as error:
+        raise translate_ray_error(error) from error
 
 
 async def excluded_nodes(selector: Selector | None) -> dict[str, str]:

@@ -55,10 +55,8 @@ async def create_cluster(
             raise MembersMissing(f"{why}; add a host, or change hosts=; nothing was created")
         raise ClusterError(why)
     nodes = {host.host: host.node for host in hosts}
-    actors = MemberActors(cluster_spec)
-    founders = dict(
-        enumerate(duties(cluster_spec.settings.roles, cluster_spec.settings.replicas), 1)
-    )
+    actors, settings = MemberActors(cluster_spec), cluster_spec.settings
+    founders = dict(enumerate(duties(settings.roles, settings.replicas), 1))
     ids = [*founders]
     homes: dict[int, str] = {}
     for duty in Duty:
@@ -75,11 +73,11 @@ async def create_cluster(
         if seed is not None:
             await load_backup(actors, [id for id in ids if founders[id].applies], seed)
             base = (seed.base,)
-        configuration = initial_configuration(made, cluster_spec.settings)
+        configuration = initial_configuration(made, settings)
         if seed is not None and seed.has_older_object:
             configuration = replace(configuration, version=STAMPED_FORMAT - 1)
         enough: Callable[[Collection[PeerId]], bool] = partial(has_quorum, configuration)
-        if cluster_spec.settings.roles is not None:
+        if settings.roles is not None:
             enough = bool  # a few may be enough to acknowledge a write; missing ones are replaced
         began = await _gather_members(
             (actors.bootstrap(id, configuration, {}, *base) for id in ids), enough=enough
@@ -119,8 +117,7 @@ def _check_markers_written(untold: Mapping[str, str], homes: Sequence[HostReport
 async def discard_cluster(actors: MemberActors) -> None:
     """End a cluster that never acknowledged anything, and delete its data."""
     cluster_spec = actors.cluster_spec
-    await actors.close(actors.ids)
-    await actors.wait_for_names_released()
+    await actors.close_all()
     await destroy_everywhere(cluster_spec.name, cluster_spec.settings.path, cluster_spec.uuid)
 
 

@@ -19,9 +19,7 @@ if TYPE_CHECKING:
 class InitialState(NamedTuple):
     """The first state of a cluster."""
 
-    source: (
-        Any  # an actor with `next_piece()`, such as `raycons.features.backups.source.BackupSource`
-    )
+    source: Any  # an actor with `next_piece()`, such as `features.backups.source.BackupSource`
     base: LogBase  # the last log entry that the state includes
     link: Link | None = None  # to the cluster's archive; with it, `source` may be None
     # Whether it has an object from before format 10. That may need another Python, and so the

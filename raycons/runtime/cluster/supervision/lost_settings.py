@@ -6,6 +6,7 @@ protocol, and a configuration with the members, their roles, their quorums and t
 
 import logging
 from collections.abc import Collection, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,7 @@ from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.shapes import renumbered
 from raycons.errors import MembersMissing, StoreError
 from raycons.runtime.cluster.hosts import HostReport, on_every_node
+from raycons.runtime.cluster.markers import data_root
 from raycons.runtime.cluster.settings import ClusterSettings
 from raycons.runtime.member.origin import StoreOrigin, read_origin
 from raycons.runtime.store import directory
@@ -106,7 +108,7 @@ def origins_here(
 
     For a member that never began, its id.
     """
-    root = Path(path) if path else directory.default_root()
+    root = data_root(path)
     origins: list[StoreOrigin | str | int] = []
     for found in directory.find(root, cluster):
         identity = found.identity
@@ -120,15 +122,8 @@ def origins_here(
 
 
 def _read(root: Path, cluster: str, id: int) -> StoreOrigin | None:
-    held = directory.open(root, cluster, id)
-    try:
-        store = held.open_store()
-        try:
-            return read_origin(store)
-        finally:
-            store.close()
-    finally:
-        held.close()
+    with closing(directory.open(root, cluster, id)) as held, closing(held.open_store()) as store:
+        return read_origin(store)
 
 
 def settings_from_origin(origin: StoreOrigin, asked: ClusterSettings) -> ClusterSettings:

@@ -94,11 +94,7 @@ class MemberManager:
     async def _find_or_create(
         self, settings: ClusterSettings, asked: Collection[str], may_create: bool
     ) -> MemberActors:
-        self._stopping = False
-        actors = await self._find_running()
-        if actors is not None and not (
-            await self._clear_if_lost(actors) or await self._clear_if_unfinished(actors)
-        ):
+        if (actors := await self._find_usable()) is not None:
             compared = [each for each in COMPARED if each in asked]
             check_same_settings(
                 self._name, actors.cluster_spec.settings, settings, compared, "is running"
@@ -109,11 +105,7 @@ class MemberManager:
     async def _restore(self, settings: ClusterSettings, seed: InitialState) -> MemberActors:
         """A new cluster with the state of a backup; raises ClusterExists if there is one."""
         async with self._changing:
-            self._stopping = False
-            actors = await self._find_running()
-            if actors is not None and not (
-                await self._clear_if_lost(actors) or await self._clear_if_unfinished(actors)
-            ):
+            if await self._find_usable() is not None:
                 raise_name_in_use(self._name, "is running")
             return await self._create_or_resume(settings, COMPARED, seed)
 
@@ -124,7 +116,6 @@ class MemberManager:
         seed: InitialState | None = None,
         may_create: bool = True,
     ) -> MemberActors:
-        """Create or resume the cluster."""
         return await self._brought_up(
             settings,
             lambda hosts: create_or_resume(self._name, settings, hosts, asked, seed, may_create),
@@ -173,31 +164,28 @@ class MemberManager:
             self._actors = await find_member_actors(self._name)
         return self._actors
 
-    async def _clear_if_lost(self, actors: MemberActors) -> bool:
-        """Whether this cluster in memory has lost its data; if so, end its remaining actors."""
-        if actors.cluster_spec.settings.storage != "memory":
-            return False
-        if not is_lost_in_memory(await actors.statuses()):
-            return False
-        log.warning("event=cluster-lost name=%s uuid=%s", self._name, actors.cluster_spec.uuid)
-        await actors.close(actors.ids)
-        await actors.wait_for_names_released()
+    async def _find_usable(self) -> MemberActors | None:
+        """The running members, for a start. First removes a cluster that can never serve."""
+        self._stopping = False
+        if (actors := await self._find_running()) is None:
+            return None
+        cluster_spec = actors.cluster_spec
+        if cluster_spec.settings.storage == "memory" and is_lost_in_memory(await actors.statuses()):
+            log.warning("event=cluster-lost name=%s uuid=%s", self._name, cluster_spec.uuid)
+            await actors.close_all()
+        elif not await clear_interrupted_start(actors):
+            return actors
         await self._forget_actors()
-        return True
-
-    async def _clear_if_unfinished(self, actors: MemberActors) -> bool:
-        """Whether the first start was interrupted; if so, remove its remains."""
-        if not await clear_interrupted_start(actors):
-            return False
-        await self._forget_actors()
-        return True
+        return None
 
     async def _forget_actors(self) -> None:
         self._actors = None
         self._losses = DowntimeTracker()
         self._moves = Rebalancer()
         self._strays = StrayStores()
-        await self._drop_client()
+        if self._client is not None:
+            await self._client.close()
+            self._client = None
 
     async def _any_actor_left(self, actors: MemberActors) -> bool:
         await actors.refresh()
@@ -272,11 +260,6 @@ class MemberManager:
         if self._client is None:
             self._client = await open_client(actors.cluster_spec)
         return self._client
-
-    async def _drop_client(self) -> None:
-        if self._client is not None:
-            await self._client.close()
-            self._client = None
 
 
 async def _create_member(actors: MemberActors, id: PeerId, node: str, duty: Duty) -> MemberInfo:

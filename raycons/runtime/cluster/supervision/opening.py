@@ -1,12 +1,11 @@
-"""The first part of a start: create the cluster, or resume it from its stores, and wait for a
-leader.
-"""
+"""Creates a cluster or resumes it from its stores, and waits for a leader."""
 
 import asyncio
 import secrets
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from statistics import mode
-from typing import Any, NoReturn
+from typing import NoReturn
 
 import msgspec
 
@@ -25,6 +24,7 @@ from raycons.runtime.cluster.hosts import (
 )
 from raycons.runtime.cluster.lost_quorum import can_back_up_stores
 from raycons.runtime.cluster.member_actors import ClusterSpec, MemberActors, new_uuid
+from raycons.runtime.cluster.member_statuses import Statuses
 from raycons.runtime.cluster.objects import check_code_can_run
 from raycons.runtime.cluster.settings import (
     BOUND_TO_DATA,
@@ -45,7 +45,6 @@ from raycons.runtime.cluster.supervision.interrupted_start import clear_interrup
 from raycons.runtime.cluster.supervision.lost_settings import defaults_warning, rebuild_settings
 from raycons.runtime.cluster.supervision.slow_disks import slow_disk_warning
 from raycons.runtime.member.clock import boottime
-from raycons.runtime.transport.contract import PeerId
 
 SETTLE_S = 0.05  # between two checks while a caller waits
 
@@ -78,8 +77,7 @@ async def create_or_resume(
     seed: InitialState | None = None,
     may_create: bool = True,
 ) -> MemberActors:
-    """Start the cluster on the living hosts: from its stores if there are any, otherwise as a new
-    one.
+    """Start the cluster on the living hosts: from its stores, or as a new one if there are none.
 
     With the `seed` of a backup, the cluster must be new. Unless it `may_create` one, it raises
     ClusterNotFound if there is none.
@@ -93,49 +91,44 @@ async def create_or_resume(
     or remembers the cluster; StoreFormatMismatch if another release stopped it; ClusterError if it
     cannot be created.
     """
+
+    async def again(settings: ClusterSettings, asked: Collection[str]) -> MemberActors:
+        found = await inspect_hosts(name, settings)
+        return await create_or_resume(name, settings, found, asked, seed, may_create)
+
     await free_stores(name, settings, hosts)
     stores = [store for host in hosts for store in host.stores]
     # With the secret of the last start, clients of other processes can come back by themselves.
     secret = mode([store.secret for store in stores if store.secret] or [secrets.token_bytes(32)])
+    cluster_spec = partial(ClusterSpec, name=name, secret=secret)
     if not stores:
         _check_all_nodes_seen(name, hosts)
         _check_no_other_root(name, hosts)
         there = _with_recorded_root(hosts, settings) if "path" not in asked else settings
         if there != settings:
-            found = await inspect_hosts(name, there)
-            return await create_or_resume(name, there, found, {*asked, "path"}, seed, may_create)
+            return await again(there, {*asked, "path"})
         _check_no_marker(name, settings, hosts)
         if not may_create:
             raise ClusterNotFound(f"no host has data for cluster {name!r}")
-        cluster_spec = ClusterSpec(name=name, uuid=new_uuid(), secret=secret, settings=settings)
-        return await create_cluster(cluster_spec, hosts, seed)
+        return await create_cluster(cluster_spec(uuid=new_uuid(), settings=settings), hosts, seed)
     uuid, before = _stopped_cluster(name, stores)
     cautions: tuple[str, ...] = ()
     if before is None:
         cautions = defaults_warning(name, asked)
         before = await rebuild_settings(name, uuid, settings, hosts)
     if before is None:  # its first start was interrupted
-        await discard_cluster(
-            MemberActors(ClusterSpec(name=name, uuid=uuid, secret=secret, settings=settings))
-        )
-        found = await inspect_hosts(name, settings)
-        return await create_or_resume(name, settings, found, asked, seed, may_create)
+        await discard_cluster(MemberActors(cluster_spec(uuid=uuid, settings=settings)))
+        return await again(settings, asked)
     if seed is None:
         bound = [each for each in BOUND_TO_DATA if each in asked]
         check_same_settings(name, before, settings, bound, "was stopped")
-    present = settings_for_resume(
-        before, settings, {*asked, "path"}
-    )  # the user may have moved the stores
-    actors = MemberActors(
-        ClusterSpec(name=name, uuid=uuid, secret=secret, settings=present), cautions
-    )
+    present = settings_for_resume(before, settings, {*asked, "path"})  # the stores may have moved
+    actors = MemberActors(cluster_spec(uuid=uuid, settings=present), cautions)
     await resume_members(actors, hosts)
     if await clear_interrupted_start(actors, hosts):
-        found = await inspect_hosts(name, settings)
-        return await create_or_resume(name, settings, found, asked, seed, may_create)
+        return await again(settings, asked)
     if seed is not None:  # only the members could tell that this is no interrupted restore
-        await actors.close(actors.ids)
-        await actors.wait_for_names_released()
+        await actors.close_all()
         raise_name_in_use(name, "was stopped")
     return actors
 
@@ -197,35 +190,26 @@ def _check_no_marker(name: str, settings: ClusterSettings, hosts: Sequence[HostR
                 "hold its stores and start again, or use another name"
             )
         if marker.path != settings.path:
-            place, remedy = _describe_root(marker.path)
+            place = marker.path or "the default place"
+            remedy = f"with path={marker.path!r}" if marker.path else "without path="
             raise ClusterExists(
                 f"a cluster named {name!r} was stopped before (uuid {marker.uuid}), and its "
                 f"stores are in {place}, according to {host.hostname}: start it {remedy}, or use "
                 "another name; nothing was created"
             )
+        live = ", ".join(each.host or f"{each.hostname} ({each.problem})" for each in hosts)
         raise MembersMissing(
             f"cluster {name!r} (uuid {marker.uuid}) exists, according to {host.hostname}, but no "
             "live host has any of its stores: its members are, or were, on hosts "
-            f"{', '.join(marker.hosts)}; the live hosts are {_describe_hosts(hosts)}. Bring them "
-            "back and start again, or use another name; nothing was created"
+            f"{', '.join(marker.hosts)}; the live hosts are {live}. Bring them back and start "
+            "again, or use another name; nothing was created"
         )
-
-
-def _describe_root(path: str | None) -> tuple[str, str]:
-    """A data root in words, with the argument for `start`."""
-    return (path, f"with path={path!r}") if path else ("the default place", "without path=")
-
-
-def _describe_hosts(hosts: Sequence[HostReport]) -> str:
-    return ", ".join(host.host or f"{host.hostname} ({host.problem})" for host in hosts)
 
 
 def _stopped_cluster(
     name: str, stores: Sequence[StoreReport]
 ) -> tuple[str, ClusterSettings | None]:
-    """The identity of the cluster that the stores belong to, and its settings if a store has
-    them.
-    """
+    """The identity of the stores' cluster, and its settings if a store has them."""
     uuids = sorted({store.uuid for store in stores if store.uuid})
     if not uuids:
         if all(store.other_format for store in stores):
@@ -250,22 +234,21 @@ def _stopped_cluster(
 
 async def wait_for_leader(
     actors: MemberActors, deadline: float, waits: Callable[[str], None] = lambda what: None
-) -> Mapping[PeerId, Mapping[str, Any]]:
+) -> Statuses:
     """Wait until a member leads; return the status of each member then.
 
     `waits` hears what is missing meanwhile. Raises MembersMissing at the deadline, and
     PythonMismatch.
     """
+    cluster_spec = actors.cluster_spec
     while True:
         statuses = await actors.statuses()
         if leader_status(statuses) is not None:
             return statuses
         check_code_can_run(statuses)
         if boottime() >= deadline:
-            slow = slow_disk_warning(
-                actors.cluster_spec.name, actors.cluster_spec.settings, statuses
-            )
-            who = _describe_missing_members(actors.cluster_spec, statuses)
+            slow = slow_disk_warning(cluster_spec.name, cluster_spec.settings, statuses)
+            who = _describe_missing_members(cluster_spec, statuses)
             if actors.hostnames:
                 homes = (f"replica {id} on {host}" for id, host in actors.hostnames.items())
                 who += f". Hosts: {', '.join(homes)}"
@@ -274,7 +257,7 @@ async def wait_for_leader(
         await asyncio.sleep(SETTLE_S)
 
 
-def _awaited(statuses: Mapping[PeerId, Mapping[str, Any]]) -> str:
+def _awaited(statuses: Statuses) -> str:
     newest = newest_configuration(statuses)
     ids = {*statuses, *(newest.ids if newest is not None else ())}
     serving = {id for id, status in statuses.items() if status["state"] == "serving"}
@@ -283,9 +266,7 @@ def _awaited(statuses: Mapping[PeerId, Mapping[str, Any]]) -> str:
     return f"a quorum: replicas {sorted(serving)} are up, and {sorted(ids - serving)} are not"
 
 
-def _describe_missing_members(
-    cluster_spec: ClusterSpec, statuses: Mapping[PeerId, Mapping[str, Any]]
-) -> str:
+def _describe_missing_members(cluster_spec: ClusterSpec, statuses: Statuses) -> str:
     serving = [id for id, status in statuses.items() if status["state"] == "serving"]
     reasons = [
         f"replica {id}: {status['state']} ({status['reason']})"

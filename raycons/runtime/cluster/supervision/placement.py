@@ -68,7 +68,7 @@ def host_for_rebalancing(
     True
     """
     load = Counter(homes.values())
-    free = min(alive, key=lambda host: (load[host], host), default=None)
+    free = host_for_addition(alive, homes.values())
     crowded = max(load, key=lambda host: (load[host], host), default=None)
     if free is None or crowded is None or load[crowded] - load[free] < 2:
         return None

@@ -175,32 +175,31 @@ def _membership_step(
     grace_s: float,
     notes: list[str],
 ) -> RepairStep | None:
+    def is_past_grace(id: PeerId) -> bool:
+        hopeless = states.get(id) in UNRECOVERABLE
+        limit_s = min(grace_s, UNRECOVERABLE_GRACE_S) if hopeless else grace_s
+        return id in lost_since and now - lost_since[id] >= limit_s
+
     if configuration.joint:
         notes.append("a change of voters is in progress")
         return None
     for peer in configuration.peers:
         if peer.role != Role.JOINING:
             continue
-        if _past_grace(peer, states, lost_since, now, grace_s):
+        if is_past_grace(peer.id):
             return DiscardLearner(
                 peer.id, f"joining replica {peer.id} was lost before it caught up"
             )
         place = f" in place of replica {peer.replaces}" if peer.replaces else ""
         notes.append(f"replica {peer.id} joins{place}")
         return None
-    # With separate roles, each role is repaired separately, and keeps its members on different
-    # hosts.
-    kept = [
-        peer
-        for peer in configuration.peers
-        if configuration.has_separate_roles or peer.role == Role.VOTER
-    ]
+    kept = _maintained(configuration)
     serving = frozenset(peer.id for peer in kept if peer.id not in lost_since)
     lost = [peer for peer in kept if peer.id in lost_since]
     lost.sort(key=lambda peer: -tolerated_in(configuration, serving | {peer.id}))
     for peer in lost:
         why = f"replica {peer.id} is {states.get(peer.id, 'gone')}"
-        if not _past_grace(peer, states, lost_since, now, grace_s):
+        if not is_past_grace(peer.id):
             left = grace_s - (now - lost_since[peer.id])
             notes.append(f"{why}; it is replaced in {max(0.0, left):.0f} s unless it returns")
             continue
@@ -215,6 +214,12 @@ def _membership_step(
     return None
 
 
+def _maintained(configuration: Configuration) -> list[Peer]:
+    """The voters, or with separate roles all members. Each role is spread over hosts by itself."""
+    peers = configuration.peers
+    return [peer for peer in peers if configuration.has_separate_roles or peer.role == Role.VOTER]
+
+
 def next_evacuation_step(
     configuration: Configuration,
     misplaced: Mapping[PeerId, str],
@@ -226,11 +231,7 @@ def next_evacuation_step(
     `misplaced` has the members on such hosts, with the reasons. Those on draining hosts move first,
     and otherwise the leader moves last.
     """
-    peers = [
-        peer
-        for peer in configuration.peers
-        if configuration.has_separate_roles or peer.role == Role.VOTER
-    ]
+    peers = _maintained(configuration)
     movers = (peer for peer in peers if peer.id in misplaced)
     for peer in sorted(movers, key=lambda it: (misplaced[it.id] != DRAINING, it.id == leader)):
         alike = [other.host for other in peers if other.duty == peer.duty]
@@ -246,17 +247,11 @@ def next_rebalancing_step(
 ) -> ReplaceReplica | None:
     """The next move of a healthy group towards one member on each host; None if no move helps."""
     for duty in Duty:
-        homes = {
-            peer.id: peer.host
-            for peer in configuration.peers
-            if peer.duty == duty and (configuration.has_separate_roles or peer.role == Role.VOTER)
-        }
-        move = host_for_rebalancing(alive, homes, leader)
-        if move is not None:
+        homes = {peer.id: peer.host for peer in _maintained(configuration) if peer.duty == duty}
+        if move := host_for_rebalancing(alive, homes, leader):
             id, host = move
-            return ReplaceReplica(
-                id, host, f"replica {id} shares host {homes[id]}, and {host} is free"
-            )
+            why = f"replica {id} shares host {homes[id]}, and {host} is free"
+            return ReplaceReplica(id, host, why)
     return None
 
 
@@ -267,9 +262,7 @@ class Rebalancer:
         self._possible_since: float | None = None
 
     def due(self, move: ReplaceReplica | None, now: float, grace_s: float) -> RepairPlan:
-        """Carry out `move`, the next step of evacuation or rebalancing, or wait and report
-        it.
-        """
+        """Carry out the next step of evacuation or rebalancing, or wait and report it."""
         if move is None:
             self._possible_since = None
             return RepairPlan((), ())
@@ -280,17 +273,3 @@ class Rebalancer:
             return RepairPlan((), (f"{move.reason}; it moves there in {left_s:.0f} s",))
         self._possible_since = now
         return RepairPlan((move,), (f"{move.reason}; it moves there",))
-
-
-def _past_grace(
-    peer: Peer,
-    states: Mapping[PeerId, str],
-    lost_since: Mapping[PeerId, float],
-    now: float,
-    grace_s: float,
-) -> bool:
-    since = lost_since.get(peer.id)
-    if since is None:
-        return False
-    hopeless = states.get(peer.id) in UNRECOVERABLE
-    return now - since >= (min(grace_s, UNRECOVERABLE_GRACE_S) if hopeless else grace_s)

@@ -1,11 +1,10 @@
 """Work that a feature does in a cluster's supervisor, which only knows this interface."""
 
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable
 
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.member_actors import MemberActors
-from raycons.runtime.transport.contract import PeerId
+from raycons.runtime.cluster.member_statuses import Statuses
 
 
 class Service:
@@ -16,7 +15,7 @@ class Service:
     def __init__(self, cluster: str, actors: Callable[[], MemberActors | None]) -> None:
         """`actors` returns the cluster's members; None: it has none now, or is being stopped."""
 
-    def learn(self, actors: MemberActors, statuses: Mapping[PeerId, Mapping[str, Any]]) -> None:
+    def learn(self, actors: MemberActors, statuses: Statuses) -> None:
         """A start has found a leader among these members."""
 
     def follow(self, client: AsyncClient) -> None:

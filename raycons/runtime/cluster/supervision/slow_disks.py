@@ -4,13 +4,12 @@ A vote counts only when it is on disk, so an election takes several syncs. With 
 timeout, members keep starting campaigns while the votes are still being stored.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from statistics import median_low
-from typing import Any
 
 from raycons.config import WITH_A_LOG
+from raycons.runtime.cluster.member_statuses import Statuses
 from raycons.runtime.cluster.settings import ClusterSettings
-from raycons.runtime.transport.contract import PeerId
 
 ENOUGH = 2  # syncs that must fit into an election timeout
 ADVISED = 5
@@ -31,9 +30,7 @@ def slow_sync_s(settings: ClusterSettings, syncs_s: Collection[float]) -> float:
     return sync_s if sync_s * ENOUGH > settings.raft.election_timeout_s else 0.0
 
 
-def slow_disk_warning(
-    name: str, settings: ClusterSettings, members: Mapping[PeerId, Mapping[str, Any]]
-) -> tuple[str, ...]:
+def slow_disk_warning(name: str, settings: ClusterSettings, members: Statuses) -> tuple[str, ...]:
     """A warning if `slow_sync_s` finds slow disks, otherwise none; `members` are their statuses."""
     sync_s = slow_sync_s(settings, [float(said.get("sync_s", 0)) for said in members.values()])
     if not sync_s:

@@ -8,8 +8,8 @@ import asyncio
 import contextlib
 import logging
 import secrets
-from collections.abc import Collection, Iterable, Mapping
-from typing import Any, cast
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import cast
 
 from raycons.consensus import membership
 from raycons.consensus.configuration import Configuration, Role
@@ -28,6 +28,7 @@ from raycons.runtime.cluster.host_count import head_warnings
 from raycons.runtime.cluster.hosts import ineligible, usable, why_unusable
 from raycons.runtime.cluster.lost_quorum import lost_quorum_note, unless_quorum_lost
 from raycons.runtime.cluster.member_actors import ClusterSpec, MemberActors, find_member_actors
+from raycons.runtime.cluster.member_statuses import Statuses
 from raycons.runtime.cluster.ray_connection.nodes import excluded_nodes, ray_nodes
 from raycons.runtime.cluster.settings import COMPARED, ClusterSettings
 from raycons.runtime.cluster.status import configuration_of, leader_status, machine_count
@@ -192,13 +193,10 @@ class SupervisorLoop(MemberManager):
 
     async def _check_all_members(self, actors: MemberActors) -> bool:
         """Check every member, and repair the cluster; returns whether nothing was necessary."""
+        settings = actors.cluster_spec.settings
         await actors.refresh()
         # Both at once: silent members take some seconds, and so do silent hosts.
-        surveys = (
-            [self._inspect_hosts_if_due(actors.cluster_spec.settings)]
-            if self._losses.down_since
-            else []
-        )
+        surveys = [self._inspect_hosts_if_due(settings)] if self._losses.down_since else []
         statuses, *_ = await asyncio.gather(actors.statuses(), *surveys)
         nodes = {id: str(status["node"]) for id, status in statuses.items() if "node" in status}
         self._losses.nodes |= nodes
@@ -210,8 +208,8 @@ class SupervisorLoop(MemberManager):
             self._notes = (self._no_leader_note(actors.cluster_spec, statuses),)
             return False
         self._leader = int(view["id"])
-        configuration = configuration_of(view)
-        if int(view["commit"]) < int(view["configuration_index"]):
+        configuration, based_on = configuration_of(view), int(view["configuration_index"])
+        if int(view["commit"]) < based_on:
             self._notes = ("a membership change is not committed yet",)
             return False
         now = boottime()
@@ -221,7 +219,7 @@ class SupervisorLoop(MemberManager):
         lost_since = self._losses.down_since
         healthy = not lost_since and all(id in configuration.ids for id in statuses)
         if healthy and not _is_reconfiguring(configuration):
-            slow = slow_disk_warning(self._name, actors.cluster_spec.settings, statuses)
+            slow = slow_disk_warning(self._name, settings, statuses)
             spread, placement = await self._rebalance(actors, configuration, nodes)
             alive = [node["NodeID"] for node in await asyncio.to_thread(ray_nodes) if node["Alive"]]
             await self._strays.update(
@@ -230,35 +228,30 @@ class SupervisorLoop(MemberManager):
             strays = self._strays.notes
             self._notes = spread.notes + placement + strays + slow + await head_warnings()
             for step in spread.steps:
-                await self._execute_step(
-                    step, actors, configuration, int(view["configuration_index"])
-                )
+                await self._execute_step(step, actors, configuration, based_on)
             return not spread.notes
         if lost_since:
-            await self._inspect_hosts_if_due(actors.cluster_spec.settings)
+            await self._inspect_hosts_if_due(settings)
         returned = self._note_returns(configuration, states, now)
-        has_selector = actors.cluster_spec.settings.hosts is not None
         decided = plan_repair(
             configuration=configuration,
             states=states,
             lost_since=self._losses.down_since,
             alive=[host.host for host in self._hosts if host.host],
             now=now,
-            grace_s=actors.cluster_spec.settings.repair_grace_s,
+            grace_s=settings.repair_grace_s,
             excluded=[host.host for host in self._hosts if host.host and host.excluded],
-            last_resort=() if has_selector else ineligible(self._hosts),
+            last_resort=ineligible(self._hosts) if settings.hosts is None else (),
             returned=returned,
         )
         self._notes = decided.notes + self._strays.notes
         if lost_since and (why := why_unusable([it for it in self._hosts if it.problem])):
             self._notes += (f"not every host can hold a new replica: {why}",)
         for step in decided.steps:
-            await self._execute_step(step, actors, configuration, int(view["configuration_index"]))
+            await self._execute_step(step, actors, configuration, based_on)
         return False
 
-    def _no_leader_note(
-        self, cluster_spec: ClusterSpec, statuses: dict[PeerId, dict[str, Any]]
-    ) -> str:
+    def _no_leader_note(self, cluster_spec: ClusterSpec, statuses: Statuses) -> str:
         """A status reports the lost stores that members show; this adds those that hosts show."""
         lost = lost_quorum_note(cluster_spec, statuses, self._hosts)
         is_news = lost and not lost_quorum_note(cluster_spec, statuses)
@@ -302,21 +295,17 @@ class SupervisorLoop(MemberManager):
         responding = self._nodes - {host.node for host in self._hosts if host.silent}
         return self._losses.note_returns(on_living_hosts, responding, now)
 
-    async def _restart_missing(
-        self, actors: MemberActors, statuses: dict[PeerId, dict[str, Any]]
-    ) -> None:
-        gone = any(status["state"] == "gone" for status in statuses.values())
-        if (
-            boottime() - self._surveyed_at < SURVEY_S
-            or actors.cluster_spec.settings.storage == "memory"
-        ):
+    async def _restart_missing(self, actors: MemberActors, statuses: Statuses) -> None:
+        settings = actors.cluster_spec.settings
+        if boottime() - self._surveyed_at < SURVEY_S or settings.storage == "memory":
             return
+        gone = any(status["state"] == "gone" for status in statuses.values())
         known = [configuration_of(each) for each in statuses.values() if "configuration" in each]
         missing = any(id not in statuses for each in known for id in each.ids)
         if gone or missing or not statuses:
             await actors.refresh()
             running = {*actors.ids}
-            await resume_members(actors, await self._inspect_hosts(actors.cluster_spec.settings))
+            await resume_members(actors, await self._inspect_hosts(settings))
             self._losses.note_restarts({*actors.ids} - running, boottime())
 
     async def _execute_step(
@@ -343,18 +332,10 @@ class SupervisorLoop(MemberManager):
         deadline = boottime() + timeout_s
         async with self._changing:
             actors, id = await self._begin_addition(deadline)
-        while True:
-            view = leader_status(await actors.statuses())
-            if view is not None:
-                now = configuration_of(view)
-                if id in now.voters and not now.joint:
-                    self._notes = ()
-                    return id
-            if boottime() >= deadline:
-                raise OutcomeUnknown.timed_out(
-                    f"replica {id} was added and is still catching up; status() shows its progress"
-                )
-            await asyncio.sleep(SETTLE_S)
+        late = f"replica {id} was added and is still catching up; status() shows its progress"
+        await _wait_for_change(actors, lambda now: id in now.voters, deadline, late)
+        self._notes = ()
+        return id
 
     async def _begin_addition(self, deadline: float) -> tuple[MemberActors, PeerId]:
         while True:
@@ -389,23 +370,12 @@ class SupervisorLoop(MemberManager):
             # A leader that removes itself may be gone before it can answer.
             with contextlib.suppress(OutcomeUnknown):
                 await self._change_members(RemoveReplica(id), based_on)
-            await self._wait_until_removed(actors, id, deadline)
+            late = (
+                f"the removal of replica {id} is not confirmed yet; check status() before you retry"
+            )
+            await _wait_for_change(actors, lambda now: id not in now.ids, deadline, late)
             await actors.close([id])
             self._notes = ()
-
-    async def _wait_until_removed(self, actors: MemberActors, id: PeerId, deadline: float) -> None:
-        while True:
-            view = leader_status(await actors.statuses())
-            if view is not None:
-                configuration = configuration_of(view)
-                if id not in configuration.ids and not configuration.joint:
-                    return
-            if boottime() >= deadline:
-                raise OutcomeUnknown.timed_out(
-                    f"the removal of replica {id} is not confirmed yet; check status() before you "
-                    "retry"
-                )
-            await asyncio.sleep(SETTLE_S)
 
     async def _stable_configuration(
         self, deadline: float
@@ -447,6 +417,19 @@ class SupervisorLoop(MemberManager):
         cautions = self._actors.cautions if self._actors is not None else ()
         of_services = (note for service in self._services.values() for note in service.notes)
         return (*self._notes, *of_services, *cautions)
+
+
+async def _wait_for_change(
+    actors: MemberActors, has_change: Callable[[Configuration], bool], deadline: float, late: str
+) -> None:
+    """Wait until the leader has completed a change of members. Raises OutcomeUnknown."""
+    while True:
+        view = leader_status(await actors.statuses())
+        if view is not None and has_change(now := configuration_of(view)) and not now.joint:
+            return
+        if boottime() >= deadline:
+            raise OutcomeUnknown.timed_out(late)
+        await asyncio.sleep(SETTLE_S)
 
 
 def _check_resizable(name: str, configuration: Configuration) -> None:

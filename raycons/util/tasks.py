@@ -1,0 +1,30 @@
+"""Waits that `asyncio` lacks."""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable
+from typing import Any
+
+
+async def first_completed[T](*works: Awaitable[T]) -> T:
+    """The outcome of the work that ends first, or is first in a tie; the others are cancelled."""
+    tasks = [asyncio.ensure_future(work) for work in works]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        return next(task for task in tasks if task.done()).result()
+    finally:
+        for task in tasks:
+            task.cancel()
+            ignore_outcome(task)
+
+
+def ignore_outcome(future: asyncio.Future[Any]) -> None:
+    """Keep asyncio from logging the exception of a future that nobody may await."""
+    future.add_done_callback(lambda done: done.cancelled() or done.exception())
+
+
+async def wait_for_event(event: asyncio.Event, timeout_s: float) -> None:
+    """Wait until the event is set, for at most `timeout_s`."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await event.wait()
