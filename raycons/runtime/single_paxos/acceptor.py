@@ -49,19 +49,16 @@ class AcceptorProcess:
         self._syncer: Syncer | None = None
         self._durable = 0
         self._waiters: list[tuple[int, asyncio.Future[None]]] = []
-        self._tasks: set[asyncio.Task[None]] = set()
         self._opening: asyncio.Task[None] | None = None
 
     # --- the store --------------------------------------------------------------------------------
 
     async def make(self) -> int:
         """Create the store; returns its nonce. Raises StoreError if there is one already."""
-        root, name = synod_directory(self._spec).parent, self._spec.name
-
-        def create() -> None:
-            directory.create(root, cluster_name=name, cluster_id=self._spec.uuid, replica=self._id)
-
-        await asyncio.get_running_loop().run_in_executor(None, create)
+        root, name, uuid = synod_directory(self._spec).parent, self._spec.name, self._spec.uuid
+        await asyncio.to_thread(
+            directory.create, root, cluster_name=name, cluster_id=uuid, replica=self._id
+        )
         await self._ensure_open()
         if self._held is None:
             raise StoreError(f"acceptor {self._id} cannot open what it made: {self._reason}")
@@ -118,9 +115,7 @@ class AcceptorProcess:
         answer: Envelope | None = None
         for send in sends:
             if send.to in self._learners:
-                task = asyncio.ensure_future(self._notify_learner(send.to, send.message))
-                self._tasks.add(task)
-                task.add_done_callback(self._tasks.discard)
+                self._post.spawn(self._notify_learner(send.to, send.message))
             else:
                 answer = self._post.wrap(send.message, proposer)
         return answer if await self._post.simulate_delivery() else None
@@ -130,16 +125,13 @@ class AcceptorProcess:
         if not await self._has_nonce(nonce):
             return None
         sends = await self._apply_effects(self._role.remind(learner))
-        envelopes = [
-            self._post.wrap(each.message, self._spec.asker_name(learner)) for each in sends
-        ]
+        name = self._spec.asker_name(learner)
+        envelopes = [self._post.wrap(each.message, name) for each in sends]
         return envelopes[0] if envelopes and await self._post.simulate_delivery() else None
 
     async def _has_nonce(self, nonce: int) -> bool:
-        if not await self._ensure_open():
-            return False
-        assert self._held is not None
-        return self._held.identity.nonce == nonce
+        await self._ensure_open()
+        return self._held is not None and self._held.identity.nonce == nonce
 
     async def _apply_effects(self, effects: list[Any]) -> list[Send]:
         """Write state changes to disk; returns the messages to send afterwards."""
@@ -175,16 +167,10 @@ class AcceptorProcess:
         self._waiters = [each for each in self._waiters if each[0] > number]
 
     async def _notify_learner(self, learner: LearnerId, what: Any) -> None:
-        import ray
-
         name = self._spec.asker_name(learner)
         envelope = self._post.wrap(what, name)
-        actor = await self._post.actor(name) if await self._post.simulate_delivery() else None
-        if actor is not None:
-            try:
-                await actor.hear.remote(envelope)
-            except ray.exceptions.RayError:
-                return  # it is unreachable, and will ask when it is back
+        if await self._post.simulate_delivery():  # a learner that misses it asks later
+            await self._post.call(name, "hear", envelope)
 
     # --- status -----------------------------------------------------------------------------------
 

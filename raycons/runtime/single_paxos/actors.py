@@ -29,19 +29,15 @@ class AcceptorActor(_SynodActor):
         self._process = AcceptorProcess(spec, id)
 
     async def make(self) -> int:
-        """Create the store; possible once."""
         return await self._process.make()
 
     async def receive(self, nonce: int, envelope: Envelope) -> Envelope | None:
-        """Answer a proposer."""
         return await self._process.receive(nonce, envelope)
 
     async def remind(self, nonce: int, learner: int) -> Envelope | None:
-        """Answer a learner."""
         return await self._process.remind(nonce, learner)
 
     async def status(self, nonce: int) -> AcceptorStatus:
-        """The acceptor's status."""
         return await self._process.status(nonce)
 
 
@@ -57,7 +53,6 @@ class ProposerActor(_SynodActor):
         self._process = ProposerProcess(spec, id, nonces)
 
     async def propose(self, value: bytes, timeout_s: float) -> bytes:
-        """Propose a value; returns the chosen one."""
         return await self._process.propose(value, timeout_s)
 
 
@@ -73,11 +68,9 @@ class LearnerActor(_SynodActor):
         self._process = LearnerProcess(spec, id)
 
     async def hear(self, envelope: Envelope) -> None:
-        """Receive an acceptance."""
         await self._process.hear(envelope)
 
     async def learn(self, nonces: Nonces, timeout_s: float) -> bytes:
-        """The chosen value."""
         return await self._process.learn(nonces, timeout_s)
 
 

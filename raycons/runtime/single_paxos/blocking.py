@@ -29,14 +29,8 @@ from raycons.runtime.single_paxos.lifecycle import start_synod
 from raycons.runtime.single_paxos.spec import AcceptorStatus  # noqa: F401 - see `forward`
 
 
-class _Handle(NotPicklable):
-    def __init__(self, handle: Any) -> None:
-        self._handle = handle
-        self.id: int = handle.id
-        self.name: str = handle.name
-
-    crash = forward(AsyncHandle.crash)
-    end = forward(AsyncHandle.end)
+class _Blocking(NotPicklable):
+    _handle: Any  # for asyncio
 
     def _wait[T](self, call: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
         return background().run(call(self._handle))
@@ -46,6 +40,16 @@ class _Handle(NotPicklable):
 
     def __repr__(self) -> str:
         return repr(self._handle)
+
+
+class _Handle(_Blocking):
+    def __init__(self, handle: Any) -> None:
+        self._handle = handle
+        self.id: int = handle.id
+        self.name: str = handle.name
+
+    crash = forward(AsyncHandle.crash)
+    end = forward(AsyncHandle.end)
 
 
 class Acceptor(_Handle):
@@ -66,11 +70,11 @@ class Learner[V](_Handle):
     learn = forward(AsyncLearner[V].learn)
 
 
-class Synod[V](NotPicklable):
+class Synod[V](_Blocking):
     """Acceptors, proposers and learners that choose one value; returned by `raycons.synod`."""
 
     def __init__(self, synod: AsyncSynod[V]) -> None:
-        self._synod = synod
+        self._handle: AsyncSynod[V] = synod
         self.acceptors = tuple(Acceptor(each) for each in synod.acceptors)
         self.proposers: tuple[Proposer[V], ...] = tuple(map(Proposer, synod.proposers))
         self.learners: tuple[Learner[V], ...] = tuple(map(Learner, synod.learners))
@@ -78,13 +82,10 @@ class Synod[V](NotPicklable):
     @property
     def name(self) -> str:
         """The synod's unique name, which also names its data directories."""
-        return self._synod.name
+        return self._handle.name
 
     chart = forward(AsyncSynod[V].chart)
     stop = forward(AsyncSynod[V].stop)
-
-    def _wait[T](self, call: Callable[[AsyncSynod[V]], Coroutine[Any, Any, T]]) -> T:
-        return background().run(call(self._synod))
 
     def __enter__(self) -> Self:
         return self
@@ -96,12 +97,6 @@ class Synod[V](NotPicklable):
         traceback: TracebackType | None,
     ) -> None:
         self.stop()
-
-    def __repr__(self) -> str:
-        return repr(self._synod)
-
-    def _display_name(self) -> str:
-        return PICKLE_ADVICE
 
 
 @overload

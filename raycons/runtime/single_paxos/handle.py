@@ -317,7 +317,7 @@ class AsyncSynod[V](NotPicklable):
         self.check_open()
         async with with_deadline(timeout, "not every host sent its recordings: try again"):
             files = await recordings_everywhere(self.spec)
-        names = [each.name for each in (*self.proposers, *self.acceptors, *self.learners)]
+        names = [each.name for each in self._handles()]
         return Chart(ordered(histories(files, self.kills)), names, title=self.name)
 
     def _handles(self) -> tuple[AsyncHandle, ...]:

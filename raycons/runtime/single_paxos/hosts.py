@@ -1,11 +1,8 @@
 """Reads the recordings of a synod from all hosts, and deletes its data there."""
 
 import shutil
-from collections.abc import Callable
-from typing import Any
 
 from raycons.runtime.cluster.hosts import destroy_here, on_every_node
-from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
 from raycons.runtime.single_paxos.messaging import synod_directory
 from raycons.runtime.single_paxos.recording import read_recordings
 from raycons.runtime.single_paxos.spec import SynodSpec
@@ -16,7 +13,7 @@ async def recordings_everywhere(spec: SynodSpec) -> dict[str, bytes]:
 
     Raises Unavailable if Ray does not list the hosts.
     """
-    answers = await _on_all_hosts(_read_here, spec)
+    answers = await on_every_node(_read_here, (spec,))
     return {name: content for files in answers.values() for name, content in (files or {}).items()}
 
 
@@ -26,18 +23,7 @@ async def remove_everywhere(spec: SynodSpec) -> None:
     Raises StoreError if a disk fails, StoreLocked if an actor does not end, and Unavailable if Ray
     does not list the hosts.
     """
-    await _on_all_hosts(_remove_here, spec)
-
-
-async def _on_all_hosts(
-    function: Callable[[SynodSpec, str], Any], spec: SynodSpec
-) -> dict[str, Any]:
-    import ray
-
-    try:
-        return await on_every_node(function, (spec,))
-    except ray.exceptions.RayTaskError as error:
-        raise unwrap_ray_error(error) from None
+    await on_every_node(_remove_here, (spec,))
 
 
 def _read_here(spec: SynodSpec, node: str) -> dict[str, bytes]:

@@ -51,9 +51,24 @@ async def start_synod[V](
 
 
 async def _start[V](spec: SynodSpec, codec: ValueCodec[V], made: list[Any]) -> AsyncSynod[V]:
-    acceptors, learners = await _in_thread(_start_acceptors_and_learners, spec, made)
+    def start(kind: type, name: str, *arguments: Any, node: str | None = None) -> Any:
+        actor = actor_class(kind, spec.actor(name), node).remote(spec, *arguments)
+        made.append(actor)
+        return actor
+
+    def start_acceptors() -> dict[int, Any]:
+        """Each is pinned to its node, which has its store."""
+        nodes = cycle(node["NodeID"] for node in ray_nodes() if node["Alive"])
+        ids = spec.acceptor_ids()
+        return {id: start(AcceptorActor, acceptor_name(id), id, node=next(nodes)) for id in ids}
+
+    def start_askers(kind: type, ids: range, *arguments: Any) -> dict[int, Any]:
+        return {id: start(kind, spec.asker_name(id), id, *arguments) for id in ids}
+
+    acceptors = await _in_thread(start_acceptors)
+    learners = await _in_thread(start_askers, LearnerActor, spec.learner_ids())
     nonces = await _gather({id: actor.make.remote() for id, actor in acceptors.items()})
-    proposers = await _in_thread(_start_proposers, spec, nonces, made)
+    proposers = await _in_thread(start_askers, ProposerActor, spec.proposer_ids(), nonces)
     askers = {**proposers, **learners}
     await _gather({id: actor.__ray_ready__.remote() for id, actor in askers.items()})
     return AsyncSynod(spec, codec, nonces, acceptors, proposers, learners)
@@ -72,39 +87,8 @@ async def _in_thread[T](make: Callable[..., T], *arguments: Any) -> T:
         raise
 
 
-def _start_acceptors_and_learners(
-    spec: SynodSpec, made: list[Any]
-) -> tuple[dict[int, Any], dict[int, Any]]:
-    """Start the acceptors and the learners."""
-    acceptors, learners = {}, {}
-    nodes = [node["NodeID"] for node in ray_nodes() if node["Alive"]]
-    for id, node in zip(spec.acceptor_ids(), cycle(nodes), strict=False):
-        # Pin an acceptor to its node, which has its store.
-        kind = actor_class(AcceptorActor, spec.actor(acceptor_name(id)), node)
-        acceptors[id] = kind.remote(spec, id)
-        made.append(acceptors[id])
-    for id in spec.learner_ids():
-        kind = actor_class(LearnerActor, spec.actor(spec.asker_name(id)))
-        learners[id] = kind.remote(spec, id)
-        made.append(learners[id])
-    return acceptors, learners
-
-
-def _start_proposers(spec: SynodSpec, nonces: dict[int, int], made: list[Any]) -> dict[int, Any]:
-    """Start the proposers."""
-    proposers = {}
-    for id in spec.proposer_ids():
-        kind = actor_class(ProposerActor, spec.actor(spec.asker_name(id)))
-        proposers[id] = kind.remote(spec, id, nonces)
-        made.append(proposers[id])
-    return proposers
-
-
 async def _gather(references: dict[int, Any]) -> dict[int, Any]:
-    async def answer(reference: Any) -> Any:
-        return await reference
-
-    answers = await asyncio.gather(*map(answer, references.values()))
+    answers = await asyncio.gather(*map(asyncio.ensure_future, references.values()))
     return dict(zip(references, answers, strict=True))
 
 

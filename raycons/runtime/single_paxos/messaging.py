@@ -1,6 +1,8 @@
 """Messages between the actors of a synod, with recording, delays and losses."""
 
 import asyncio
+import contextlib
+from collections.abc import Coroutine
 from pathlib import Path
 from random import SystemRandom
 from typing import Any
@@ -8,16 +10,15 @@ from typing import Any
 from raycons.charts.events import Kind
 from raycons.consensus.paxos.messages import describe, shortened
 from raycons.errors import Unavailable
+from raycons.runtime.cluster.markers import data_root
 from raycons.runtime.member.ray_support.lookup import actor_named
 from raycons.runtime.single_paxos.recording import Recording
 from raycons.runtime.single_paxos.spec import Envelope, SynodSpec
-from raycons.runtime.store.directory import default_root
 
 
 def synod_directory(spec: SynodSpec) -> Path:
     """The synod's data directory on this host."""
-    root = Path(spec.settings.path) if spec.settings.path else default_root()
-    return root / spec.name
+    return data_root(spec.settings.path) / spec.name
 
 
 class Messenger:
@@ -36,6 +37,13 @@ class Messenger:
         self._settings = spec.settings
         self._actors: dict[str, Any] = {}
         self._random = SystemRandom()
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        """Send or ask in the background."""
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     def wrap(self, what: Any, to: str) -> Envelope:
         """Create and record a message to send now."""
@@ -55,18 +63,17 @@ class Messenger:
         self.recording.write(Kind.RECEIVED, describe(envelope.what), envelope.id, sender)
         return envelope.what
 
-    async def actor(self, name: str) -> Any:
-        """The actor with this name; None if it has ended."""
-        if name not in self._actors:
-            loop = asyncio.get_running_loop()
-            try:
-                found = await loop.run_in_executor(None, actor_named, self._spec.actor(name))
-            except Unavailable:
-                return None
-            if found is None:
-                return None
-            self._actors[name] = found  # the handle stays valid after a restart
-        return self._actors[name]
+    async def call(self, name: str, method: str, *arguments: Any) -> Envelope | None:
+        """The answer of the actor `name`. If it is unreachable, that is like a lost message."""
+        import ray
+
+        with contextlib.suppress(Unavailable, ray.exceptions.RayError):
+            if self._actors.get(name) is None:  # a handle stays valid after a restart
+                self._actors[name] = await asyncio.to_thread(actor_named, self._spec.actor(name))
+            if (actor := self._actors[name]) is not None:
+                answer: Envelope | None = await getattr(actor, method).remote(*arguments)
+                return answer
+        return None
 
     def record_learned(self, chosen: bytes) -> None:
         """Record that the actor learned the chosen value."""

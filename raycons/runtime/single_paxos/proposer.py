@@ -26,7 +26,6 @@ class ProposerProcess:
         self._news = asyncio.Event()
         self._asked: set[bytes] = set()  # the values sent to acceptors
         self._answered: set[AcceptorId] = set()  # the acceptors that answered this proposal
-        self._tasks: set[asyncio.Task[None]] = set()
 
     async def propose(self, value: bytes, timeout_s: float) -> bytes:
         """Propose a value; returns the chosen one.
@@ -50,11 +49,11 @@ class ProposerProcess:
 
     async def _propose(self, value: bytes, deadline: float, timeout_s: float) -> bytes:
         role = self._role
-        if role.state.chosen is not None:
-            return role.state.chosen
+        if (chosen := role.state.chosen) is not None:
+            return chosen
         self._answered.clear()
         self._apply_effects(role.propose(value, boottime()))
-        while (chosen := self._chosen()) is None:
+        while (chosen := role.state.chosen) is None:
             now = boottime()
             if now >= deadline:
                 role.abandon()
@@ -66,9 +65,6 @@ class ProposerProcess:
             except TimeoutError:
                 self._apply_effects(role.tick(boottime()))
         return chosen
-
-    def _chosen(self) -> bytes | None:
-        return self._role.state.chosen
 
     def _timeout_error(self, value: bytes, timeout_s: float) -> Exception:
         heard = f"{len(self._answered)} of {len(self._nonces)} acceptors answered"
@@ -87,25 +83,17 @@ class ProposerProcess:
             if isinstance(effect, Send):
                 if isinstance(effect.message, Accept):
                     self._asked.add(effect.message.proposal.value)
-                task = asyncio.ensure_future(self._ask(effect.to, effect.message))
-                self._tasks.add(task)
-                task.add_done_callback(self._tasks.discard)
+                self._post.spawn(self._ask(effect.to, effect.message))
             elif isinstance(effect, Chosen):
                 self._post.record_learned(effect.value)
         self._news.set()
 
     async def _ask(self, acceptor: AcceptorId, message: Any) -> None:
-        import ray
-
         name = acceptor_name(acceptor)
         envelope = self._post.wrap(message, name)
-        actor = await self._post.actor(name) if await self._post.simulate_delivery() else None
-        if actor is None:
+        if not await self._post.simulate_delivery():
             return
-        try:
-            answer = await actor.receive.remote(self._nonces[acceptor], envelope)
-        except ray.exceptions.RayError:
-            return  # it is unreachable, which is the same as a lost message
+        answer = await self._post.call(name, "receive", self._nonces[acceptor], envelope)
         if answer is not None:
             self._answered.add(acceptor)
             what = self._post.unwrap(answer, name)
