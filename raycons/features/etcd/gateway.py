@@ -102,9 +102,7 @@ class Gateway:
             NotApplied, OutcomeUnknown: the cluster does not answer.
         """
         await self._store.submit(InitRevision())
-        wanted, tls = self._settings, None
-        if wanted.certificate and wanted.key:
-            tls = TlsFiles(wanted.certificate, wanted.key, wanted.client_authority)
+        wanted, tls = self._settings, _tls_files(self._settings)
         try:
             self._server = await listen(self._routes(), wanted.host, wanted.port, tls=tls)
         except OSError as error:
@@ -158,11 +156,7 @@ class Gateway:
         }
         streams: dict[str, _Streaming] = {"Watch": self._watch, "LeaseKeepAlive": leases.keep_alive}
         single: dict[str, Callable[[Call, bytes], None]] = {
-            **{
-                name: partial(_reject_unimplemented, name)
-                for name in METHODS
-                if name not in streams
-            },
+            **{it: partial(_reject_unimplemented, it) for it in METHODS if it not in streams},
             **{name: partial(self._unary, name, serve) for name, serve in served.items()},
             "Range": kv.range,
             "Put": kv.put,
@@ -228,8 +222,14 @@ def check_files(settings: EtcdSettings) -> None:
     """Raise BadArgument if a gateway could not open with the files as they are now."""
     if settings.users:
         read_users(settings.users)
+    if tls := _tls_files(settings):
+        server_context(tls)
+
+
+def _tls_files(settings: EtcdSettings) -> TlsFiles | None:
     if settings.certificate and settings.key:
-        server_context(TlsFiles(settings.certificate, settings.key, settings.client_authority))
+        return TlsFiles(settings.certificate, settings.key, settings.client_authority)
+    return None
 
 
 def _needs_leader(call: Call) -> bool:

@@ -1,7 +1,8 @@
 """The pages for probes and for Prometheus, with etcd's names."""
 
-import json
+import contextlib
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from functools import partial
 from urllib.parse import parse_qs
 
@@ -10,6 +11,7 @@ from raycons.features.etcd.hub import WatchHub
 from raycons.features.etcd.identity import CLUSTER_VERSION, VERSION, GatewayIdentity
 from raycons.features.etcd.monitor import LeaderMonitor
 from raycons.features.etcd.server.contract import HttpPage
+from raycons.features.etcd.server.json_messages import dumps
 from raycons.features.etcd.store import EtcdStore
 from raycons.runtime.system.own import resident_bytes
 from raycons.version import __version__
@@ -22,22 +24,15 @@ _JSON, _TEXT = "application/json", "text/plain; version=0.0.4; charset=utf-8"
 _Check = Callable[[], Awaitable[str]]  # returns why it fails; "": it passes
 
 
+@dataclass
 class HttpEndpoints:
-    """`started` counts the calls of each method, by its path."""
+    """The pages of one gateway."""
 
-    def __init__(
-        self,
-        store: EtcdStore,
-        identity: GatewayIdentity,
-        monitor: LeaderMonitor,
-        hub: WatchHub,
-        started: dict[str, list[int]],
-    ) -> None:
-        self._store = store
-        self._identity = identity
-        self._monitor = monitor
-        self._hub = hub
-        self._started = started
+    store: EtcdStore
+    identity: GatewayIdentity
+    monitor: LeaderMonitor
+    hub: WatchHub
+    started: dict[str, list[int]]  # counts the calls of each method, by its path
 
     def by_path(self) -> dict[str, Callable[[str], Awaitable[HttpPage]]]:
         """For `Routes`."""
@@ -61,48 +56,45 @@ class HttpEndpoints:
 
     async def _version(self, query: str) -> HttpPage:
         versions = {"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION, "raycons": __version__}
-        return HttpPage(200, _JSON, _compact(versions))
+        return HttpPage(200, _JSON, dumps(versions))
 
     async def _health(self, query: str) -> HttpPage:
         options = parse_qs(query)
         reason = "" if options.get("serializable") == ["true"] else await self._leader_answers()
         needs_room = "NOSPACE" not in options.get("exclude", ())
         reason = reason or await self._member_answers(needs_room=needs_room)
-        body = _compact({"health": "false" if reason else "true", "reason": reason})
+        body = dumps({"health": "false" if reason else "true", "reason": reason})
         return HttpPage(503 if reason else 200, _JSON, body)
 
     async def _leader_answers(self) -> str:
-        if self._store.leaderless.is_set():
+        if self.store.leaderless.is_set():
             return _NO_LEADER
         try:
-            await self._store.revision(_HEALTH_S)
+            await self.store.revision(_HEALTH_S)
         except RayconsError:
             return _NO_LEADER
         return ""
 
     async def _member_answers(self, *, needs_room: bool = False) -> str:
         try:
-            status = await self._monitor.status(_HEALTH_S)
+            status = await self.monitor.status(_HEALTH_S)
         except RayconsError:
             return _NO_LEADER
         return "ALARM NOSPACE" if needs_room and status.get("refuses_data") else ""
 
     async def _metrics(self, query: str) -> HttpPage:
-        leader = self._store.client.leader
+        leader = self.store.client.leader
         gauges = {
             f'etcd_server_version{{server_version="{VERSION}"}}': 1,
             "etcd_server_has_leader": 0,
-            "etcd_server_is_leader": int(leader == self._identity.member),
+            "etcd_server_is_leader": int(leader == self.identity.member),
             "process_resident_memory_bytes": resident_bytes(),
-            "etcd_debugging_mvcc_watcher_total": self._hub.watchers,
+            "etcd_debugging_mvcc_watcher_total": self.hub.watchers,
         }
-        if self._store.client.reachable:
-            try:
-                status = await self._monitor.status(_METRICS_S)
-                revision = await self._store.known_revision()
-            except RayconsError:
-                pass
-            else:
+        if self.store.client.reachable:
+            with contextlib.suppress(RayconsError):
+                status = await self.monitor.status(_METRICS_S)
+                revision = await self.store.known_revision()
                 gauges["etcd_server_has_leader"] = int(bool(status["leader"]))
                 gauges["etcd_server_proposals_committed_total"] = status["commit"]
                 gauges["etcd_server_proposals_applied_total"] = status["applied"]
@@ -110,7 +102,7 @@ class HttpEndpoints:
                 gauges["etcd_debugging_mvcc_current_revision"] = revision
         lines = [f"# TYPE {name.partition('{')[0]} gauge\n{name} {n}" for name, n in gauges.items()]
         lines.append("# TYPE grpc_server_started_total counter")
-        for path, (count,) in self._started.items():
+        for path, (count,) in self.started.items():
             _, service, method = path.split("/")
             labels = f'grpc_method="{method}",grpc_service="{service}"'
             lines.append(f"grpc_server_started_total{{{labels}}} {count}")
@@ -133,7 +125,3 @@ async def _probe(checks: Mapping[str, _Check], query: str) -> HttpPage:
     if any(reasons.values()):
         return HttpPage(503, _TEXT, listed.encode())
     return HttpPage(200, _TEXT, f"{listed if 'verbose' in options else ''}ok\n".encode())
-
-
-def _compact(fields: dict[str, str]) -> bytes:
-    return json.dumps(fields, separators=(",", ":")).encode()

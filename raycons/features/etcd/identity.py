@@ -6,7 +6,7 @@ import hashlib
 
 from raycons.errors import Unavailable
 from raycons.features.etcd.fast_path import varint
-from raycons.features.etcd.schema import message_class
+from raycons.features.etcd.schema import Message, message_class
 from raycons.features.etcd.settings import EtcdSettings
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.transport.contract import PeerId
@@ -77,6 +77,11 @@ class GatewayIdentity:
         ids = sorted(self._client.members)
         own = [id for id, urls in self.urls(ids).items() if self.url in urls] or ids
         return self._client.leader if self._client.leader in own else min(own, default=0)
+
+    def response(self, revision: int, fields: Message) -> bytes:
+        """An encoded response, from a message that has all its fields except the header."""
+        encoded: bytes = fields.SerializeToString()
+        return self.header(revision) + encoded
 
     def header(self, revision: int) -> bytes:
         """A response with nothing but its header; other encoded fields may follow it."""

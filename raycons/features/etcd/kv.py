@@ -60,13 +60,12 @@ class KvService:
         self._store = store
         self._client = store.client
         self._limits = store.client.settings
-        self._header = identity.header
+        self._header, self._response = identity.header, identity.response
         self._tasks = tasks
         self._most_ops = most_ops
         self._plain_bytes = min(self._limits.max_key_bytes, self._limits.max_value_bytes)
 
     def range(self, call: Call, data: bytes) -> None:
-        """Range."""
         key = parse_simple_key(data)
         if key is None or key.startswith(HIDDEN):
             self._tasks.serve(call, self._range(parse_message(_RangeRequest, data)))
@@ -79,10 +78,9 @@ class KvService:
         found = await self._store.read_range(query_for(request), serializable=request.serializable)
         response = _RangeResponse()
         fill_range(response, request, found)
-        return self._with_header(response, found.revision)
+        return self._response(found.revision, response)
 
     def put(self, call: Call, data: bytes) -> None:
-        """Put."""
         put = parse_simple_put(data)
         if put is None or len(data) > self._plain_bytes or put.key.startswith(INTERNAL):
             request = parse_message(_PutRequest, data)
@@ -97,14 +95,12 @@ class KvService:
         self._client.begin(put, None, PutResponder(call, self._header))
 
     async def delete_range(self, call: Call, request: Message) -> bytes:
-        """DeleteRange."""
         transaction = EtcdTxn((), (*delete_steps(request),))
         return await self._transact(
             transaction, request, _DeleteResponse(), TxnResponseBuilder.delete
         )
 
     async def txn(self, call: Call, request: Message) -> bytes:
-        """Txn."""
         transaction = transaction_for(request, self._limits, self._most_ops)
         hides = (self._client.routing.version or 0) >= HIDES_FROM_FORMAT
         if not hides and compares_hidden_values(transaction):
@@ -122,19 +118,14 @@ class KvService:
             raise StatusError(statuses.TOO_LARGE)
         done = await self._store.submit(transaction)
         await fill(TxnResponseBuilder(self._store, done), response, request)
-        return self._with_header(response, done.revision)
+        return self._response(done.revision, response)
 
     async def compact(self, call: Call, request: Message) -> bytes:
-        """Compact."""
         done = await self._store.submit(EtcdCompact(request.revision))
         if request.physical:
             with after_effect():
                 await self._store.wait_for_sweep()
         return self._header(done.revision)
-
-    def _with_header(self, response: Message, revision: int) -> bytes:
-        encoded: bytes = response.SerializeToString()
-        return self._header(revision) + encoded
 
 
 class TxnResponseBuilder:
@@ -162,20 +153,17 @@ class TxnResponseBuilder:
         return 0
 
     async def put(self, response: Message, request: Message) -> int:
-        """For a put."""
         done = next(self._results)
         if done.previous is not None:
             fill_pair(response.prev_kv, done.previous)
         return int(done.revision)
 
     async def range(self, response: Message, request: Message) -> int:
-        """For a range."""
         done = next(self._results)
         fill_range(response, request, await self._range_result(query_for(request), done))
         return int(done.revision)
 
     async def delete(self, response: Message, request: Message) -> int:
-        """For a deletion."""
         for step in delete_steps(request):
             done = next(self._results)
             if done.previous is not None:

@@ -67,21 +67,19 @@ class LeaseService:
 
     def __init__(self, store: EtcdStore, identity: GatewayIdentity) -> None:
         self._store = store
-        self._header = identity.header
+        self._identity = identity
 
     async def grant(self, call: Call, request: Message) -> bytes:
-        """LeaseGrant."""
         name, granted = await grant(self._store, request.TTL, request.ID)
         _lease_id_cache(call).put(name, granted.lease)
         return self._response(name, granted)
 
     async def revoke(self, call: Call, request: Message) -> bytes:
-        """LeaseRevoke."""
         ended: EtcdLeaseResult = await self._store.submit(EtcdLeaseRevoke(request.ID))
         _lease_id_cache(call).put(request.ID, 0)
         if not ended.lease:
             raise StatusError(statuses.LEASE_NOT_FOUND)
-        return self._header(ended.revision)
+        return self._identity.header(ended.revision)
 
     async def keep_alive(self, call: Call, requests: RequestStream) -> None:
         """LeaseKeepAlive; a time to live of 0 says that the lease has ended."""
@@ -103,7 +101,6 @@ class LeaseService:
                     del known[name]
 
     async def time_to_live(self, call: Call, request: Message) -> bytes:
-        """LeaseTimeToLive."""
         found: EtcdLeaseResult = await self._store.submit(
             EtcdLeaseInspect(request.ID, request.keys)
         )
@@ -113,17 +110,16 @@ class LeaseService:
             grantedTTL=_seconds(found.ttl_us),
             keys=found.keys,
         )
-        return self._header(found.revision) + bytes(response.SerializeToString())
+        return self._identity.response(found.revision, response)
 
     async def list(self, call: Call, request: Message) -> bytes:
-        """LeaseLeases."""
         found = await self._store.submit(EtcdLeaseList())
         response = _Leases(leases=[{"ID": name} for name in found.names])
-        return self._header(found.revision) + bytes(response.SerializeToString())
+        return self._identity.response(found.revision, response)
 
     def _response(self, name: int, lease: EtcdLeaseResult) -> bytes:
         response = _Response(ID=name, TTL=_seconds(lease.ttl_us))
-        return self._header(lease.revision) + bytes(response.SerializeToString())
+        return self._identity.response(lease.revision, response)
 
 
 def _seconds(ttl_us: int) -> int:

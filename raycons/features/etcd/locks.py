@@ -46,32 +46,28 @@ class LockService:
 
     def __init__(self, store: EtcdStore, identity: GatewayIdentity, tasks: GatewayTasks) -> None:
         self._store = store
-        self._header = identity.header
+        self._header, self._response = identity.header, identity.response
         self._tasks = tasks
 
     async def lock(self, call: Call, request: Message) -> bytes:
-        """Lock."""
         own, revision = await self._acquire(
             request.name, request.lease, b"", statuses.SESSION_EXPIRED
         )
-        return self._header(revision) + bytes(_LockResponse(key=own.key).SerializeToString())
+        return self._response(revision, _LockResponse(key=own.key))
 
     async def unlock(self, call: Call, request: Message) -> bytes:
-        """Unlock."""
         done = await self._store.submit(EtcdTxn((), (EtcdDelete(check_writable(request.key)),)))
         return self._header(done.revision)
 
     async def campaign(self, call: Call, request: Message) -> bytes:
-        """Campaign."""
         name = request.name
         own, revision = await self._acquire(
             name, request.lease, request.value, statuses.NOT_ELECTED
         )
         leader = {"name": name, "key": own.key, "rev": own.create_revision, "lease": own.lease}
-        return self._header(revision) + bytes(_CampaignResponse(leader=leader).SerializeToString())
+        return self._response(revision, _CampaignResponse(leader=leader))
 
     async def proclaim(self, call: Call, request: Message) -> bytes:
-        """Proclaim."""
         leader = _leader(request)
         done = await self._if_created(
             leader.key, leader.rev, EtcdPut(leader.key, request.value, leader.lease)
@@ -81,20 +77,18 @@ class LockService:
         return self._header(done.revision)
 
     async def resign(self, call: Call, request: Message) -> bytes:
-        """Resign."""
         leader = _leader(request)
         done = await self._if_created(leader.key, leader.rev, EtcdDelete(leader.key))
         return self._header(done.revision)
 
     async def leader(self, call: Call, request: Message) -> bytes:
-        """Leader."""
         found = await self._store.read_range(EtcdRange(*_contenders(request.name)))
         if not found.pairs:
             raise StatusError(statuses.NO_ELECTION_LEADER)
         return self._leader_response(min(found.pairs, key=_CREATED), found.revision)
 
     async def observe(self, call: Call, request: Message) -> None:
-        """Observe: every leader, and each of its values."""
+        """Send every leader, and each of its values."""
         span = _contenders(request.name)
         told: EtcdKeyValue | None = None
 
@@ -124,7 +118,7 @@ class LockService:
     def _leader_response(self, leader: EtcdKeyValue, revision: int) -> bytes:
         response = _LeaderResponse()
         fill_pair(response.kv, leader)
-        return self._header(revision) + bytes(response.SerializeToString())
+        return self._response(revision, response)
 
     async def _acquire(
         self, name: bytes, lease: int, value: bytes, lost: Status

@@ -32,7 +32,6 @@ class MaintenanceService:
         self._monitor = monitor
 
     async def members(self, call: Call, request: Message) -> bytes:
-        """MemberList."""
         if request.linearizable:
             await self._store.revision()
         status = await (self._client.inspect() if request.linearizable else self._monitor.status())
@@ -53,7 +52,6 @@ class MaintenanceService:
         return await self._with_header(_Members(members=members))
 
     async def status(self, call: Call, request: Message) -> bytes:
-        """Status."""
         status = await self._monitor.status()
         problems = [] if status["leader"] else [statuses.NO_LEADER.text]
         if status.get("refuses_data"):
@@ -103,10 +101,9 @@ class MaintenanceService:
         if hasattr(request, "revision"):
             response.hash_revision = asked or now
             response.compact_revision = await self._compacted()
-        return self._identity.header(now) + bytes(response.SerializeToString())
+        return self._identity.response(now, response)
 
     async def move_leader(self, call: Call, request: Message) -> bytes:
-        """MoveLeader."""
         status = await self._client.inspect()
         voters = [member["id"] for member in status["members"] if member["role"] == "voter"]
         if request.targetID not in voters:
@@ -124,5 +121,4 @@ class MaintenanceService:
         return -1
 
     async def _with_header(self, response: Message) -> bytes:
-        revision = await self._store.known_revision()
-        return self._identity.header(revision) + bytes(response.SerializeToString())
+        return self._identity.response(await self._store.known_revision(), response)

@@ -51,7 +51,7 @@ _HURRY_S = 1.0
 _COUNTING_S = 600.0  # for the keys of a long deletion
 
 NOW = EtcdRange(b"\0", count_only=True)  # asks for nothing but the revision
-MAX_RANGES = 1000
+MAX_RANGES = 1000  # whose numbers of keys are kept
 
 
 class CompactedError(Exception):
@@ -72,11 +72,11 @@ class EtcdStore:
 
     def __init__(self, client: AsyncClient) -> None:
         self.client = client
-        self.leaderless = (
-            asyncio.Event()
-        )  # set while the cluster has no leader; see `LeaderMonitor`
+        self.leaderless = asyncio.Event()  # set while the cluster has none; see `LeaderMonitor`
         self._long_ranges = asyncio.Semaphore(_LONG_RANGES)
-        self._counts = RangeCounts()
+        # etcd answers each page with the number of keys in the whole range. The next page asks for
+        # what the limit has left out, at the same revision, so that number is kept for it.
+        self._left_out: dict[tuple[bytes, bytes | None, int], int] = {}
 
     async def submit(self, operation: AnyOperation, timeout_s: float | None = None) -> Any:
         """The result of an operation."""
@@ -175,10 +175,12 @@ class EtcdStore:
         if entries.uncounted is None:
             return EtcdRangeResult(entries.revision, pairs, len(pairs), False)
         rest = entries.uncounted
-        count = self._counts.get(asked, rest.revision)
+        count = self._left_out.get((asked.key, asked.end, rest.revision))
         if count is None:
             count = len(pairs) + (await self._read_count(rest, level, timeout_s)).count
-        self._counts.add(rest, count - len(pairs))
+        self._left_out[rest.key, rest.end, rest.revision] = count - len(pairs)
+        if len(self._left_out) > MAX_RANGES:
+            del self._left_out[next(iter(self._left_out))]
         return EtcdRangeResult(entries.revision, pairs, count, count > len(pairs))
 
     async def _read_count(
@@ -268,30 +270,3 @@ def _raise_if_failed(result: Any) -> Any:
     if isinstance(result, Failed):
         raise StatusError(statuses.status_of_failure(result))
     return result
-
-
-class RangeCounts:
-    """The numbers of keys that limits have left out of the latest ranges.
-
-    etcd answers each page with the number of keys in the whole range. The next page asks for what
-    the limit has left out, at the same revision, and that number cannot have changed. So only the
-    first page counts.
-
-    >>> counts = RangeCounts()
-    >>> counts.add(Range(b"a", b"b", revision=7), 500)
-    >>> counts.get(Range(b"a", b"b", limit=10), 7), counts.get(Range(b"a", b"b"), 8)
-    (500, None)
-    """
-
-    def __init__(self) -> None:
-        self._counts: dict[tuple[bytes, bytes | None, int], int] = {}
-
-    def add(self, rest: Range, count: int) -> None:
-        """`rest`, which names its revision, has so many keys."""
-        self._counts[rest.key, rest.end, rest.revision] = count
-        if len(self._counts) > MAX_RANGES:
-            del self._counts[next(iter(self._counts))]
-
-    def get(self, asked: Range, revision: int) -> int | None:
-        """The number of keys of a range at `revision`, if it is known."""
-        return self._counts.get((asked.key, asked.end, revision))

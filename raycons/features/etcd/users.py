@@ -6,6 +6,7 @@ gateway accepts it, also after a restart, until the password changes.
 
 import asyncio
 import hmac
+from functools import partial
 from pathlib import Path
 
 from raycons.errors import BadArgument
@@ -57,7 +58,7 @@ class AuthService:
     def __init__(self, passwords: dict[str, str], secret: bytes, identity: GatewayIdentity) -> None:
         self.enabled = bool(passwords)
         self._secret = secret
-        self._header = identity.header
+        self._response = partial(identity.response, 0)
         self._tokens = {name: self._token(name, password) for name, password in passwords.items()}
 
     def _token(self, name: str, password: str) -> str:
@@ -81,7 +82,6 @@ class AuthService:
             call.peer.notes[AuthService] = token
 
     async def authenticate(self, call: Call, request: Message) -> bytes:
-        """Authenticate."""
         if not self.enabled:
             raise StatusError(statuses.AUTH_NOT_ENABLED)
         token = self._token(request.name, request.password)
@@ -95,21 +95,15 @@ class AuthService:
         return self._response(_Token(token=token))
 
     async def status(self, call: Call, request: Message) -> bytes:
-        """AuthStatus."""
         return self._response(_Status(enabled=self.enabled, authRevision=1))
 
     async def get(self, call: Call, request: Message) -> bytes:
-        """UserGet."""
         if request.name not in self._tokens:
             raise StatusError(statuses.USER_NOT_FOUND)
         return self._response(_Roles(roles=["root"]))
 
     async def list(self, call: Call, request: Message) -> bytes:
-        """UserList."""
         return self._response(_Names(users=sorted(self._tokens)))
-
-    def _response(self, response: Message) -> bytes:
-        return self._header(0) + bytes(response.SerializeToString())
 
 
 def _constant_time_equal(given: str, expected: str) -> bool:

@@ -51,7 +51,7 @@ class ErrorCode(enum.IntEnum):
 class ProtocolViolation(Exception):
     """The client has broken a rule or a limit, and loses its connection."""
 
-    def __init__(self, error: ErrorCode, text: str) -> None:
+    def __init__(self, text: str, error: ErrorCode = ErrorCode.PROTOCOL_ERROR) -> None:
         super().__init__(text)
         self.error = error
 
@@ -72,7 +72,7 @@ def without_padding(payload: bytes) -> bytes:
     b'abc'
     """
     if not payload or payload[0] >= len(payload):
-        raise ProtocolViolation(ErrorCode.PROTOCOL_ERROR, "the padding is longer than its frame")
+        raise ProtocolViolation("the padding is longer than its frame")
     return payload[1 : len(payload) - payload[0]]
 
 
@@ -82,18 +82,16 @@ def initial_window(settings: bytes, present: int) -> int:
     No other setting concerns a server that sends small frames, never pushes and never indexes.
     """
     if len(settings) % SETTING.size:
-        raise ProtocolViolation(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS ends within a setting")
+        raise ProtocolViolation("SETTINGS ends within a setting", ErrorCode.FRAME_SIZE_ERROR)
     for setting, value in SETTING.iter_unpack(settings):
         if setting == Setting.INITIAL_WINDOW_SIZE:
             if value > MAX_31_BITS:
                 raise ProtocolViolation(
-                    ErrorCode.FLOW_CONTROL_ERROR, "the initial window is too large"
+                    "the initial window is too large", ErrorCode.FLOW_CONTROL_ERROR
                 )
             present = value
         elif (setting == Setting.ENABLE_PUSH and value > 1) or (
             setting == Setting.MAX_FRAME_SIZE and not FRAME_BYTES <= value < 1 << 24
         ):
-            raise ProtocolViolation(
-                ErrorCode.PROTOCOL_ERROR, f"{Setting(setting).name} cannot be {value}"
-            )
+            raise ProtocolViolation(f"{Setting(setting).name} cannot be {value}")
     return present

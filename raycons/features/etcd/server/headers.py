@@ -66,7 +66,7 @@ class HpackDecoder:
             return self._parse(block)
         except (HPACKError, IndexError) as error:
             raise ProtocolViolation(
-                ErrorCode.COMPRESSION_ERROR, "a header block is not valid HPACK"
+                "a header block is not valid HPACK", ErrorCode.COMPRESSION_ERROR
             ) from error
 
     def _parse(self, block: bytes) -> tuple[RequestHead | None, bytes]:
@@ -102,7 +102,7 @@ class HpackDecoder:
             fields.append((name, value))
             size += len(name) + len(value) + 32
             if size > self._limit_bytes:
-                raise ProtocolViolation(ErrorCode.ENHANCE_YOUR_CALM, "the headers are too large")
+                raise ProtocolViolation("the headers are too large", ErrorCode.ENHANCE_YOUR_CALM)
         head = _request(fields)
         timeout = timeout_field(fields)
         if changed or self.held_bytes > _CACHE_BYTES:

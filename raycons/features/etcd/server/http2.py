@@ -102,7 +102,7 @@ class Http2:
                 word, flags, stream_id = _unpack(data, position)
                 kind, size = word & 0xFF, word >> 8
                 if size > FRAME_BYTES:
-                    raise ProtocolViolation(ErrorCode.FRAME_SIZE_ERROR, f"a frame has {size} bytes")
+                    raise ProtocolViolation(f"a frame has {size} bytes", ErrorCode.FRAME_SIZE_ERROR)
                 end = position + 9 + size
                 if end > length:
                     break
@@ -199,11 +199,11 @@ class Http2:
             self._count_idle(1)
             return
         if not stream.receiving:
-            raise ProtocolViolation(ErrorCode.STREAM_CLOSED, "DATA follows the end of its stream")
+            raise ProtocolViolation("DATA follows the end of its stream", ErrorCode.STREAM_CLOSED)
         stream.unacknowledged += size
         if stream.unacknowledged > STREAM_WINDOW:
             raise ProtocolViolation(
-                ErrorCode.FLOW_CONTROL_ERROR, "DATA exceeds the window of its stream"
+                "DATA exceeds the window of its stream", ErrorCode.FLOW_CONTROL_ERROR
             )
         if flags & END_STREAM:
             stream.receiving = False
@@ -218,13 +218,11 @@ class Http2:
         if flags & PRIORITIZED:
             if len(block) < 5:
                 raise ProtocolViolation(
-                    ErrorCode.FRAME_SIZE_ERROR, "HEADERS ends within its priority"
+                    "HEADERS ends within its priority", ErrorCode.FRAME_SIZE_ERROR
                 )
             block = block[5:]
         if not stream_id & 1:
-            raise ProtocolViolation(
-                ErrorCode.PROTOCOL_ERROR, "the streams of a client have odd numbers"
-            )
+            raise ProtocolViolation("the streams of a client have odd numbers")
         if not flags & END_HEADERS:
             self._expected, self._fragments = CONTINUATION, [block]
             self._continued = stream_id, flags & END_STREAM | END_HEADERS
@@ -251,24 +249,22 @@ class Http2:
 
     def _trailers(self, flags: int, stream_id: int) -> None:
         if stream_id in self._streams.open and not flags & END_STREAM:
-            raise ProtocolViolation(ErrorCode.PROTOCOL_ERROR, "trailers must end their stream")
+            raise ProtocolViolation("trailers must end their stream")
         self._data(END_STREAM, stream_id, b"")
 
     def _expected_frame(self, kind: int, flags: int, stream_id: int, payload: bytes) -> None:
         if not self.greeted:
             if kind != SETTINGS or flags & ACK:
-                raise ProtocolViolation(
-                    ErrorCode.PROTOCOL_ERROR, "the preface must end with SETTINGS"
-                )
+                raise ProtocolViolation("the preface must end with SETTINGS")
             self.greeted, self._expected = True, None
             self._control(kind, flags, stream_id, payload)
             return
         if kind != CONTINUATION or stream_id != self._continued[0]:
-            raise ProtocolViolation(ErrorCode.PROTOCOL_ERROR, "a header block is interrupted")
+            raise ProtocolViolation("a header block is interrupted")
         self._fragments.append(payload)
         size = sum(map(len, self._fragments))
         if size > self._limits.header_bytes or len(self._fragments) > _CONTINUATIONS:
-            raise ProtocolViolation(ErrorCode.ENHANCE_YOUR_CALM, "the headers are too large")
+            raise ProtocolViolation("the headers are too large", ErrorCode.ENHANCE_YOUR_CALM)
         if flags & END_HEADERS:
             block, self._fragments, self._expected = b"".join(self._fragments), [], None
             self._headers(self._continued[1], stream_id, block)
@@ -277,13 +273,11 @@ class Http2:
         size = len(payload)
         if size != _PAYLOAD_BYTES.get(kind, size) or (kind == GOAWAY and size < 8):
             raise ProtocolViolation(
-                ErrorCode.FRAME_SIZE_ERROR, f"a frame of type {kind} has {size} bytes"
+                f"a frame of type {kind} has {size} bytes", ErrorCode.FRAME_SIZE_ERROR
             )
         misplaced = (SETTINGS, PING, GOAWAY) if stream_id else (PRIORITY, RST_STREAM)
         if kind in misplaced or kind in (PUSH_PROMISE, CONTINUATION):
-            raise ProtocolViolation(
-                ErrorCode.PROTOCOL_ERROR, f"a frame of type {kind} on stream {stream_id}"
-            )
+            raise ProtocolViolation(f"a frame of type {kind} on stream {stream_id}")
         self._count_idle(1)
         if kind == WINDOW_UPDATE:
             self._window_update(stream_id, int.from_bytes(payload) & MAX_31_BITS)
@@ -295,14 +289,14 @@ class Http2:
             self._settings(payload)
         elif kind == SETTINGS and payload:
             raise ProtocolViolation(
-                ErrorCode.FRAME_SIZE_ERROR, "the acknowledgement of SETTINGS has content"
+                "the acknowledgement of SETTINGS has content", ErrorCode.FRAME_SIZE_ERROR
             )
         # After its GOAWAY, a client still waits for its open calls, and closes the connection.
 
     def _window_update(self, stream_id: int, increment: int) -> None:
         streams = self._streams
         if not increment:
-            raise ProtocolViolation(ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE adds nothing")
+            raise ProtocolViolation("WINDOW_UPDATE adds nothing")
         if not stream_id:
             streams.window += increment
             _check_window(streams.window)
@@ -336,20 +330,18 @@ class Http2:
             self._cancellations += 1
             if self._cancellations > 2 * self._limits.streams:
                 raise ProtocolViolation(
-                    ErrorCode.ENHANCE_YOUR_CALM, "too many calls were cancelled"
+                    "too many calls were cancelled", ErrorCode.ENHANCE_YOUR_CALM
                 )
 
     def _require_used(self, stream_id: int) -> None:
         if stream_id > self._last_stream_id or not stream_id & 1:
-            raise ProtocolViolation(
-                ErrorCode.PROTOCOL_ERROR, f"stream {stream_id} was never opened"
-            )
+            raise ProtocolViolation(f"stream {stream_id} was never opened")
 
     def _count_idle(self, frames: int) -> None:
         self._idle_frames += frames
         if self._idle_frames > IDLE_FRAMES:
             raise ProtocolViolation(
-                ErrorCode.ENHANCE_YOUR_CALM, "too many frames without a request"
+                "too many frames without a request", ErrorCode.ENHANCE_YOUR_CALM
             )
 
     def _grant(self, size_bytes: int) -> None:
@@ -367,4 +359,4 @@ class Http2:
 
 def _check_window(window: int) -> None:
     if window > MAX_31_BITS:
-        raise ProtocolViolation(ErrorCode.FLOW_CONTROL_ERROR, "a window has grown too large")
+        raise ProtocolViolation("a window has grown too large", ErrorCode.FLOW_CONTROL_ERROR)
