@@ -73,14 +73,8 @@ async def queue_pause(cluster: AsyncCluster, query: Query) -> str:
     """Hand out no items."""
     queue = cluster.queue(query.text("name"))
     stats = await queue.stats()
-    if not (
-        stats.free
-        or stats.taken
-        or stats.delayed
-        or stats.failed
-        or stats.paused
-        or await queue.holders(1)
-    ):
+    has_items = stats.free or stats.taken or stats.delayed or stats.failed
+    if not (has_items or stats.paused or await queue.holders(1)):
         raise Missing(f"No queue {queue.name!r} has items or workers.")
     await queue.pause()
     return "The queue is paused."

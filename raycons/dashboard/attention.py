@@ -2,13 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
-from raycons.dashboard.documents import (
-    BatchRow,
-    Level,
-    Member,
-    Problem,
-    QueueRow,
-)
+from raycons.dashboard.documents import BatchRow, Level, Member, Problem, QueueRow
 from raycons.dashboard.formatting import counted, duration, url
 
 MAX_OF_A_KIND = 5
@@ -19,17 +13,14 @@ IDLE_S = 10.0  # a queue whose free items nobody has taken for so long has no wo
 def of_members(members: Iterable[Member], notes: Iterable[str]) -> Iterator[Problem]:
     """The members that do not serve, and what the supervisor does or waits for."""
     for each in members:
-        text = ""
         if each.state != "serving":
             text = f"is {each.state}: {each.reason}" if each.reason else f"is {each.state}"
+            yield Problem("error", "member", str(each.id), text, url("consensus"))
         elif each.isolated:
             text = "is isolated by an injected fault"
-        if text:
-            yield Problem(
-                level="error", kind="member", subject=str(each.id), text=text, url=url("consensus")
-            )
+            yield Problem("error", "member", str(each.id), text, url("consensus"))
     for note in notes:
-        yield Problem(level="warning", kind="cluster", subject="", text=note, url=url("consensus"))
+        yield Problem("warning", "cluster", "", note, url("consensus"))
 
 
 def of_archive(state: str, lag_s: float, max_lag_s: float, cause: str) -> list[Problem]:
@@ -42,82 +33,53 @@ def of_archive(state: str, lag_s: float, max_lag_s: float, cause: str) -> list[P
     else:
         return []
     level: Level = "error" if state == "superseded" or lag_s > max_lag_s else "warning"
-    return [
-        Problem(
-            level=level,
-            kind="archive",
-            subject="",
-            text=f"The archive {text}",
-            url=url("consensus"),
-        )
-    ]
+    return [Problem(level, "archive", "", f"The archive {text}", url("consensus"))]
 
 
 def of_batches(batches: Iterable[BatchRow]) -> list[Problem]:
     """Failed units, batches that cannot run, attempts that are repeated, and stragglers."""
-    found = []
-    for each in batches:
-        name, link = each.name, url("batch", name=each.name)
-        if each.failed:
-            text = f"has {counted(each.failed, f'failed {each.noun}')}"
-            found.append(Problem(level="error", kind="batch", subject=name, text=text, url=link))
-        if each.blocked_reason:
-            text = f"is blocked: {each.blocked_reason}"
-            found.append(Problem(level="error", kind="batch", subject=name, text=text, url=link))
-        elif each.retries:
-            text = _of_retries(each)
-            found.append(Problem(level="warning", kind="batch", subject=name, text=text, url=link))
-        if each.straggler:
-            text = f"has a straggler: {each.straggler}"
-            found.append(Problem(level="warning", kind="batch", subject=name, text=text, url=link))
+    found = [
+        Problem(level, "batch", each.name, text, url("batch", name=each.name))
+        for each in batches
+        for level, text in _of_batch(each)
+    ]
     return _first(errors_first(found), "more jobs need attention", url("batches"))
+
+
+def _of_batch(batch: BatchRow) -> Iterator[tuple[Level, str]]:
+    if batch.failed:
+        yield "error", f"has {counted(batch.failed, f'failed {batch.noun}')}"
+    if batch.blocked_reason:
+        yield "error", f"is blocked: {batch.blocked_reason}"
+    elif batch.retries:
+        yield "warning", _of_retries(batch)
+    if batch.straggler:
+        yield "warning", f"has a straggler: {batch.straggler}"
 
 
 def of_failed_queues(queues: Iterable[QueueRow]) -> list[Problem]:
     """Dead letters."""
-    found = [
-        Problem(
-            level="error",
-            kind="queue",
-            subject=each.name,
-            text=f"has {counted(each.failed, 'failed item')}",
-            url=url("queue", name=each.name),
-        )
-        for each in queues
-    ]
+    found = [_of_queue("error", it, f"has {counted(it.failed, 'failed item')}") for it in queues]
     return _first(found, "more queues have failed items", url("queues", only="failed"))
 
 
 def of_idle_queues(queues: Iterable[QueueRow]) -> list[Problem]:
     """Queues whose items nobody takes, unless they are paused."""
-    found = [
-        Problem(
-            level="warning",
-            kind="queue",
-            subject=each.name,
-            text=f"has {counted(each.free, 'item')}, and no worker for {duration(each.idle_s)}",
-            url=url("queue", name=each.name),
-        )
-        for each in queues
-        if lacks_workers(each)
-    ]
+    found = []
+    for each in filter(lacks_workers, queues):
+        text = f"has {counted(each.free, 'item')}, and no worker for {duration(each.idle_s)}"
+        found.append(_of_queue("warning", each, text))
     return _first(found, "more queues have no worker", url("queues", only="idle"))
 
 
 def of_retrying_queues(queues: Iterable[QueueRow]) -> list[Problem]:
     """Queues whose attempts fail, and will be tried again."""
-    found = [
-        Problem(
-            level="warning",
-            kind="queue",
-            subject=each.name,
-            text=_of_retries(each),
-            url=url("queue", name=each.name),
-        )
-        for each in queues
-        if each.retries
-    ]
+    found = [_of_queue("warning", each, _of_retries(each)) for each in queues if each.retries]
     return _first(found, "more queues are retrying items", url("queues", only="retrying"))
+
+
+def _of_queue(level: Level, queue: QueueRow, text: str) -> Problem:
+    return Problem(level, "queue", queue.name, text, url("queue", name=queue.name))
 
 
 def _of_retries(row: BatchRow | QueueRow) -> str:
@@ -136,8 +98,7 @@ def _first(found: list[Problem], more: str, link: str) -> list[Problem]:
     if len(found) <= MAX_OF_A_KIND:
         return found
     rest = found[MAX_OF_A_KIND]
-    last = Problem(level=rest.level, kind=rest.kind, subject="", text=more, url=link)
-    return [*found[:MAX_OF_A_KIND], last]
+    return [*found[:MAX_OF_A_KIND], Problem(rest.level, rest.kind, "", more, link)]
 
 
 def errors_first(problems: Iterable[Problem]) -> list[Problem]:

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterable, Sequence
+from functools import partial
 
 from markupsafe import Markup
 
@@ -16,22 +17,16 @@ MAX_BATCH_POINTS = 60  # workers store their results in bursts, and a mean of tw
 MAX_BARS = 6
 TIME_UNITS = ("days", 86_400), ("hours", 3600), ("minutes", 60), ("seconds", 1)
 
+_plot = partial(plot.plot, marked=False, from_zero=True, filled=True)
+
 
 def over_time(title: str, unit: str, series: Series, marked_ago_s: Sequence[float] = ()) -> Markup:
     """A plot of a series with points. A vertical line marks each of some past moments."""
     first = _first_s(series)
     step = math.ceil(len(series) / MAX_POINTS)
-    svg = plot.plot(
-        title,
-        "seconds from now",
-        unit,
-        [plot.Line(title, _points(each, step)) for each in _stretches(series)],
-        marked=False,
-        moments=[-ago_s for ago_s in marked_ago_s if -ago_s >= first],
-        from_zero=True,
-        x_covers=(first, 0.0),
-        filled=True,
-    )
+    lines = [plot.Line(title, _points(each, step)) for each in _stretches(series)]
+    moments = [-ago_s for ago_s in marked_ago_s if -ago_s >= first]
+    svg = _plot(title, "seconds from now", unit, lines, moments=moments, x_covers=(first, 0.0))
     return Markup(svg)  # the plot escapes its texts
 
 
@@ -65,17 +60,7 @@ def _outcome_lines(
 
 
 def _outcome_plot(unit: str, x_title: str, lines: list[plot.Line], first: float) -> Markup:
-    svg = plot.plot(
-        "Done and failed",
-        x_title,
-        unit,
-        lines,
-        marked=False,
-        from_zero=True,
-        x_covers=(first, 0.0),
-        filled=True,
-    )
-    return Markup(svg)
+    return Markup(_plot("Done and failed", x_title, unit, lines, x_covers=(first, 0.0)))
 
 
 def _first_s(series: Series) -> float:

@@ -1,6 +1,4 @@
-"""A cluster with a little of every kind of work, some of it stuck, for
-`raycons demo --dashboard`.
-"""
+"""The cluster of `raycons demo --dashboard`: a little of every kind of work, some of it stuck."""
 
 import asyncio
 import contextlib

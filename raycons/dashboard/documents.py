@@ -38,7 +38,7 @@ class Page[D](Document, frozen=True, kw_only=True):
 # --- overview -------------------------------------------------------------------------------------
 
 
-class Problem(Document, frozen=True, kw_only=True):
+class Problem(Document, frozen=True):
     """Something that needs attention."""
 
     level: Level

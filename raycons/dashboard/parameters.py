@@ -11,9 +11,7 @@ class Missing(LookupError):
 
 
 class Query(dict[str, str]):
-    """Parameters by name. Bytes that are not UTF-8 become surrogates, as in the names of
-    raycons.
-    """
+    """Parameters by name. Bytes that are not UTF-8 become surrogates, as in raycons's names."""
 
     @classmethod
     def parse(cls, raw: str) -> Query:

@@ -33,9 +33,7 @@ def class_problems(status: ClusterStatus) -> tuple[list[Problem], list[str]]:
     reasons = {reason for each in _copies(status) for reason in _stop_reasons(each)}
     grave = [note for note in status.notes if any(reason in note for reason in reasons)]
     problems = [
-        Problem(level="error", kind="class", subject=found.name, text=note, url=url("consensus"))
-        for note in grave
-        if found
+        Problem("error", "class", found.name, it, url("consensus")) for it in grave if found
     ]
     return problems, [note for note in status.notes if note not in grave]
 

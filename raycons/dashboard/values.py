@@ -165,13 +165,10 @@ def _parts(value: Any, depth: int) -> Iterator[str]:
     elif isinstance(value, _StandIn):
         yield from _object_parts(value, depth)
     elif isinstance(value, dict):
-        pairs = (
-            (_chain(_parts(k, depth + 1), ": "), _field(k, v, depth)) for k, v in value.items()
-        )
-        yield from _joined("{", pairs, "}")
+        yield from _joined("{", (_entry(k, v, depth) for k, v in value.items()), "}")
     elif isinstance(value, list | tuple | set | frozenset):
         begin, end = "[]" if isinstance(value, list) else "()" if type(value) is tuple else "{}"
-        yield from _joined(begin, (((), _parts(each, depth + 1)) for each in value), end)
+        yield from _joined(begin, (_parts(each, depth + 1) for each in value), end)
     elif isinstance(value, type):
         yield value.__name__
     elif isinstance(value, bytes | bytearray) and (len(value) > 64 or value[:1] == pickle.PROTO):
@@ -189,12 +186,9 @@ def _object_parts(value: _StandIn, depth: int) -> Iterator[str]:
     else:
         values, fields = _contents(value)
         shown = package in _HARMLESS
-        unnamed = (((), _parts(each, depth + 1) if shown else [HIDDEN]) for each in values)
+        unnamed = (_parts(each, depth + 1) if shown else [HIDDEN] for each in values)
         named = (
-            (
-                [f"{k}="] if isinstance(k, str) else _chain(_parts(k, depth + 1), ": "),
-                _field(k, v, depth),
-            )
+            chain([f"{k}="], _field(k, v, depth)) if isinstance(k, str) else _entry(k, v, depth)
             for k, v in fields
         )
         yield from _joined(f"{name}(", chain(unnamed, named), ")")
@@ -251,19 +245,14 @@ def _field(name: Any, value: Any, depth: int) -> Iterable[str]:
     return [HIDDEN] if is_secret(name) else _parts(value, depth + 1)
 
 
-def _chain(parts: Iterable[str], last: str) -> Iterator[str]:
-    yield from parts
-    yield last
+def _entry(key: Any, value: Any, depth: int) -> Iterable[str]:
+    return chain(_parts(key, depth + 1), [": "], _field(key, value, depth))
 
 
-def _joined(
-    begin: str, members: Iterable[tuple[Iterable[str], Iterable[str]]], end: str
-) -> Iterator[str]:
-    """Each member is the parts of its label, and those of its value."""
+def _joined(begin: str, members: Iterable[Iterable[str]], end: str) -> Iterator[str]:
     yield begin
-    for number, (label, value) in enumerate(members):
+    for number, parts in enumerate(members):
         if number:
             yield ", "
-        yield from label
-        yield from value
+        yield from parts
     yield end

@@ -75,7 +75,7 @@ class Views:
             "unit": partial(self._of_batch, BatchViews.unit),
             "queues": self._queues,
             "queue": self._queue,
-            **{name: partial(self._list, read) for name, read in listings.VIEWS.items()},
+            **{name: partial(read, connection) for name, read in listings.VIEWS.items()},
         }
 
     def __contains__(self, view: str) -> bool:
@@ -238,9 +238,6 @@ class Views:
         return doc.Batches(batches=rows[:ROWS], next=rows[ROWS].name if rows[ROWS:] else None)
 
     # --- views with readings of their own ---------------------------------------------------------
-
-    async def _list(self, read: listings.Read, query: Query) -> Any:
-        return await read(self._connection, query)
 
     async def _of_batch(self, read: _ReadOfBatch, query: Query) -> Any:
         name = query.text("name")
