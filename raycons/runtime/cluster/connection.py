@@ -99,9 +99,8 @@ async def find_live_members(
     ours = {id: each for id, each in found.items() if _is_of(cluster_spec, each.introduction.uuid)}
     if ours:
         return ours
-    if cluster_spec.cluster_uuid in {
-        without_run(each.introduction.uuid) for each in found.values()
-    }:
+    uuids = {without_run(each.introduction.uuid) for each in found.values()}
+    if cluster_spec.cluster_uuid in uuids:
         raise ClusterLost(
             f"cluster {cluster_spec.name!r} has lost the disks that this handle was using, and "
             "has resumed from its archive; writes that `sync` had not confirmed may be missing: "

@@ -95,25 +95,16 @@ class HostReport(msgspec.Struct, frozen=True, kw_only=True):
 def look_here(cluster: str, path: str | None, node: str) -> HostReport:
     """Report on the host that this runs on."""
     root = data_root(path)
+    report = partial(HostReport, node=node, hostname=platform.node(), root=str(root))
     try:
         host = directory.host_id(root)
         directory.check_local_file_system(root)
         place = host_id_location(root)
     except StoreError as error:
-        return HostReport(
-            host="",
-            node=node,
-            hostname=platform.node(),
-            root=str(root),
-            problem=str(error),
-            marker=read_marker(cluster),
-        )
+        return report(host="", problem=str(error), marker=read_marker(cluster))
     unwritable = why_unwritable(root / cluster if os.path.isdir(root / cluster) else root)
-    return HostReport(
+    return report(
         host=host,
-        node=node,
-        hostname=platform.node(),
-        root=str(root),
         stores=tuple(_report(found) for found in directory.find(root, cluster)),
         elsewhere=_other_root(cluster, root),
         marker=read_marker(cluster),

@@ -20,15 +20,12 @@ class Archiver:
         self._process = ArchiverProcess(name)
 
     async def start(self, request: StartRequest) -> str:
-        """Make the cluster serve, as the archive's owner; returns what it did, in words."""
         return await self._process.start(request)
 
     async def offer(self, credentials: dict[str, str]) -> None:
-        """Keep these variables, for the case that the bucket refuses the present credentials."""
         self._process.offer(credentials)
 
     async def progress(self) -> Progress:
-        """What the present start does."""
         return self._process.progress
 
     async def next_piece(self) -> tuple[bytes, bool]:
@@ -36,19 +33,15 @@ class Archiver:
         return await self._process.next_piece()
 
     async def is_idle(self) -> bool:
-        """Whether it has no run, and starts none."""
         return self._process.is_idle
 
     async def sync(self, timeout_s: float) -> Ending:
-        """Wait until all that is committed is archived."""
         return await self._process.sync(timeout_s)
 
     async def snapshot(self, timeout_s: float) -> Ending:
-        """Replace the archived log by a snapshot."""
         return await self._process.snapshot(timeout_s)
 
     async def finish(self, timeout_s: float) -> Ending:
-        """End the run in order."""
         return await self._process.finish(timeout_s)
 
     async def destroy(self, url: str, token: str | None, timeout_s: float) -> bool:
