@@ -198,3 +198,6 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
     @cached_property
     def _by_id(self) -> dict[ReplicaId, Peer]:
         return {peer.id: peer for peer in self.peers}
+
+
+decode_configuration = msgspec.msgpack.Decoder(Configuration).decode

@@ -82,7 +82,7 @@ def remove(configuration: Configuration, id: ReplicaId) -> Configuration:
     peer = configuration.peer(id)
     if peer is None:
         raise BadChange(
-            "no-such-member", f"replica {id} is not a member: {sorted_ids(configuration)}"
+            "no-such-member", f"replica {id} is not a member: {sorted(configuration.ids)}"
         )
     if configuration.has_separate_roles and peer.role != Role.JOINING:
         raise BadChange(
@@ -144,11 +144,6 @@ def raise_version(configuration: Configuration, version: int) -> Configuration:
     """Allow the group to write a newer format, which every member can read."""
     assert version > configuration.version
     return msgspec.structs.replace(configuration, version=version)
-
-
-def sorted_ids(configuration: Configuration) -> list[ReplicaId]:
-    """The ids of all replicas, for messages."""
-    return sorted(configuration.ids)
 
 
 def _fitting(configuration: Configuration, shape: Shape | None) -> Shape:

@@ -5,6 +5,7 @@ outbox           effects, and the writes they wait for    `Outbox`
 election_timer   when to campaign                         `ElectionTimer`
 rounds           the numbers and times of heartbeats      `HeartbeatRounds`
 leader           what only a leader has; transfers        `LeaderState`
+progress         a leader's record of a peer              `PeerProgress`
 window           the messages in flight to a peer         `InflightWindow`
 reads            linearizable reads                       `LeaderReads`, `FollowerReads`
 changes          changes of members and of the format     `Changes`

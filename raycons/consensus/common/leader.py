@@ -9,6 +9,7 @@ from typing import Any
 
 from raycons.consensus.common.changes import Changes
 from raycons.consensus.common.degradation import Degradation
+from raycons.consensus.common.progress import PeerProgress
 from raycons.consensus.common.reads import LeaderReads
 from raycons.consensus.common.rounds import HeartbeatRounds
 from raycons.consensus.common.state import ReplicaState
@@ -90,7 +91,7 @@ class LeaderState:
 
     # --- echoes of heartbeats ---------------------------------------------------------------------
 
-    def record_echo(self, progress: Any, message: Any, now: float) -> None:
+    def record_echo(self, progress: PeerProgress, message: Any, now: float) -> None:
         """A follower confirmed a round; its promise, if any, counts from when that was sent."""
         acked, rounds = progress.acked_round, self.rounds
         if message.round > acked:

@@ -1,8 +1,10 @@
 """What a replica of Raft or MultiPaxos has in every role, and the operations that both share."""
 
+from __future__ import annotations
+
 from collections.abc import Callable, Collection
 from random import Random
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 from raycons.config import RaftSettings
 from raycons.consensus.common.election_timer import ElectionTimer, leader_timeout_s
@@ -10,6 +12,7 @@ from raycons.consensus.common.outbox import Outbox
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import (
     NEVER,
+    EntryId,
     FormatVersions,
     Outdated,
     Refusal,
@@ -22,6 +25,10 @@ from raycons.consensus.messages import SnapshotChunk
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.round_trips import PeerRoundTrips
 from raycons.util.buggify import buggify
+
+if TYPE_CHECKING:
+    from raycons.consensus.common.changes import Change
+    from raycons.consensus.common.leader import LeaderState
 
 RoleName = Literal["follower", "pre-candidate", "candidate", "leader"]
 UNMEASURED_SHARE = 0.3  # of the election timeout: the wait for an answer over an unknown distance
@@ -42,6 +49,7 @@ class ReplicaState:
         "round_trips", "settings", "term", "timer", "versions",
     )  # fmt: skip
 
+    leadership: LeaderState | None  # only while this replica leads
     avoids_lossy_links = True  # whether a leader hands over because of them; see `degradation`
 
     def __init__(self, id: ReplicaId, settings: RaftSettings, random: Random, version: int) -> None:
@@ -95,6 +103,46 @@ class ReplicaState:
     def become_follower(self, leader: ReplicaId, now: float, reason: str) -> None:
         """Follow `leader` (0: unknown) in the current term."""
         raise NotImplementedError
+
+    def become_pre_candidate(self, now: float, reason: str) -> None:
+        """Ask for pre-votes."""
+        raise NotImplementedError
+
+    def become_candidate(self, now: float, release: bool) -> None:
+        """Campaign in a new term or ballot; `release`: the leader requested this."""
+        raise NotImplementedError
+
+    def resume_campaign(self, now: float) -> None:
+        """Become a candidate again in the same term or ballot."""
+        raise NotImplementedError
+
+    def become_leader(self, now: float) -> None:
+        """Start to lead."""
+        raise NotImplementedError
+
+    # --- what only a leader does or knows; see the contract ---------------------------------------
+
+    def propose_change(self, change: Change, based_on: Index, now: float) -> EntryId | Refusal:
+        if self.leadership is None:
+            return self.not_leader()
+        return self.leadership.changes.propose(change, based_on, now)
+
+    def transfer(self, to: ReplicaId, now: float) -> Refusal | None:
+        if self.leadership is None:
+            return self.not_leader()
+        return self.leadership.transfer(to, now)
+
+    @property
+    def term_start(self) -> Index:
+        return 0 if self.leadership is None else self.leadership.term_start
+
+    @property
+    def transferee(self) -> ReplicaId:
+        return 0 if self.leadership is None else self.leadership.transferee
+
+    @property
+    def uncommitted_bytes(self) -> int:
+        return 0 if self.leadership is None else self.leadership.uncommitted_bytes
 
     # --- the leader, as others see it -------------------------------------------------------------
 

@@ -6,10 +6,8 @@ the leader of the current term.
 
 from random import Random
 
-import msgspec
-
 from raycons.consensus.common.reads import FollowerReads
-from raycons.consensus.configuration import Configuration
+from raycons.consensus.configuration import decode_configuration
 from raycons.consensus.contract import EntryKind, Send, Term
 from raycons.consensus.messages import ReadIndexReply, SnapshotChunk
 from raycons.consensus.quorum import Index, ReplicaId
@@ -22,8 +20,6 @@ from raycons.consensus.raft.messages import (
 )
 from raycons.consensus.raft.snapshots import SnapshotReceiver
 from raycons.consensus.raft.state import RaftState
-
-_decode_configuration = msgspec.msgpack.Decoder(Configuration).decode
 
 
 class Follower:
@@ -59,7 +55,7 @@ class Follower:
                 state.truncate_log(entry.index)
             state.append_entry(entry)
             if entry.kind == EntryKind.CONFIGURATION:
-                state.use_configuration(entry.index, _decode_configuration(entry.data))
+                state.use_configuration(entry.index, decode_configuration(entry.data))
                 state.check_version(state.configuration)
                 if state.halted:
                     return  # this release may not be able to read the later entries

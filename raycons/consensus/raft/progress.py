@@ -8,8 +8,7 @@ SNAPSHOT    the entries that the follower needs are compacted away: it gets the 
 import enum
 
 from raycons.config import RaftSettings
-from raycons.consensus.common.window import InflightWindow
-from raycons.consensus.health import PeerHealth
+from raycons.consensus.common.progress import PeerProgress
 from raycons.consensus.quorum import Index
 
 
@@ -21,46 +20,20 @@ class Mode(enum.Enum):
     SNAPSHOT = "snapshot"
 
 
-class Progress:
+class Progress(PeerProgress):
     """The leader's record of one follower."""
 
-    __slots__ = (
-        "acked_round",
-        "checked_round",
-        "health",
-        "heard_at",
-        "match",
-        "match_round",
-        "mode",
-        "next",
-        "probing",
-        "promised_until",
-        "sent_round",
-        "version",
-        "window",
-    )
+    __slots__ = ("match", "match_round", "mode", "next", "probing")
 
     def __init__(
         self, next: Index, settings: RaftSettings, now: float, mode: Mode = Mode.PROBE
     ) -> None:
+        super().__init__(settings, now)
         self.mode = mode
         self.match: Index = 0  # acknowledged in this term: on the follower's disk
         self.match_round = 0  # the newest round when `match` last rose
         self.next: Index = next  # the first entry to send
         self.probing = False  # a probe is in flight
-        self.window = InflightWindow(settings)
-        self.sent_round = 0  # the newest round when the leader began to wait for an answer
-        self.heard_at = now
-        self.health = PeerHealth()
-        self.acked_round = 0
-        self.checked_round = 0  # the last heartbeat at which the leader checked for lost messages
-        # the end of its promise not to vote, on the leader's clock, with the margin subtracted
-        self.promised_until = 0.0
-        self.version = 0  # the newest format that it handles; 0: not reported yet
-
-    @property
-    def distance_s(self) -> float:
-        return self.window.distance_s
 
     @property
     def condition(self) -> str:

@@ -13,7 +13,6 @@ from random import Random
 from typing import Any
 
 from raycons.config import RaftSettings
-from raycons.consensus.common.changes import Change
 from raycons.consensus.common.rounds import HeartbeatRounds
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import NEVER, Effect, EntryId, ReadContext, Refusal, WriteNumber
@@ -234,18 +233,6 @@ class RaftReplica(RaftState):
             return self.not_leader()
         return self.leadership.propose(data, machine, version, now)
 
-    def propose_change(self, change: Change, based_on: Index, now: float) -> EntryId | Refusal:
-        """Start a change of members."""
-        if self.leadership is None:
-            return self.not_leader()
-        return self.leadership.changes.propose(change, based_on, now)
-
-    def transfer(self, to: ReplicaId, now: float) -> Refusal | None:
-        """Start to hand leadership over."""
-        if self.leadership is None:
-            return self.not_leader()
-        return self.leadership.transfer(to, now)
-
     def read(self, context: ReadContext, now: float) -> None:
         """Start a linearizable read."""
         if self.leadership is None:
@@ -291,21 +278,6 @@ class RaftReplica(RaftState):
     def progress(self) -> Mapping[ReplicaId, Progress]:
         """The followers of a leader."""
         return {} if self.leadership is None else self.leadership.progress
-
-    @property
-    def term_start(self) -> Index:
-        """The first entry of a leader."""
-        return 0 if self.leadership is None else self.leadership.term_start
-
-    @property
-    def transferee(self) -> ReplicaId:
-        """The successor in a transfer; 0: none."""
-        return 0 if self.leadership is None else self.leadership.transferee
-
-    @property
-    def uncommitted_bytes(self) -> int:
-        """The size of a leader's own entries that have not committed."""
-        return 0 if self.leadership is None else self.leadership.uncommitted_bytes
 
     def replicated_time_us(self, now: float) -> int:
         """The group's clock; other replicas than the leader know only the time of an entry."""

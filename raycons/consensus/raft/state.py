@@ -230,21 +230,3 @@ class RaftState(ReplicaState):
             self.durable_index = ends[-1].index
             return True
         return False
-
-    # --- transitions, which `replica` implements along with `become_follower` ---------------------
-
-    def become_pre_candidate(self, now: float, reason: str) -> None:
-        """Ask for pre-votes."""
-        raise NotImplementedError
-
-    def become_candidate(self, now: float, release: bool) -> None:
-        """Ask for votes in a new term; `release`: the leader requested this election."""
-        raise NotImplementedError
-
-    def resume_campaign(self, now: float) -> None:
-        """Become a candidate again in the same term."""
-        raise NotImplementedError
-
-    def become_leader(self, now: float) -> None:
-        """Start to lead."""
-        raise NotImplementedError

@@ -23,15 +23,13 @@ from collections.abc import Iterable
 
 import msgspec
 
-from raycons.consensus.configuration import Configuration
+from raycons.consensus.configuration import Configuration, decode_configuration
 from raycons.consensus.contract import Entry, EntryKind, Retimed
 from raycons.consensus.paxos.multipaxos.ballots import Ballot
 from raycons.consensus.paxos.multipaxos.eras import era_of
 from raycons.consensus.quorum import Index
 
 ORDERED_BALLOTS = 7  # the first format in which an entry behind a higher ballot is void
-
-decode_configuration = msgspec.msgpack.Decoder(Configuration).decode
 
 
 class Interpreter(msgspec.Struct):

@@ -1,58 +1,37 @@
 """The leader's view of one peer, and the limits for sending to it."""
 
 from raycons.config import RaftSettings
-from raycons.consensus.common.window import InflightWindow
-from raycons.consensus.health import PeerHealth
+from raycons.consensus.common.progress import PeerProgress
 from raycons.consensus.quorum import Index
 
 
-class Progress:
+class Progress(PeerProgress):
     """The leader's record of one peer."""
 
     __slots__ = (
         "accepted",
-        "acked_round",
         "beyond",
         "checked_accepted",
-        "checked_round",
-        "health",
-        "heard_at",
         "known",
         "last_acknowledged",
         "next",
-        "promised_until",
         "round_of_news",
-        "sent_round",
-        "version",
-        "window",
     )
 
     def __init__(self, next: Index, settings: RaftSettings, now: float) -> None:
+        super().__init__(settings, now)
         self.next: Index = next  # the first slot to send
         self.accepted: Index = next - 1  # the peer has every slot up to here
         self.beyond: set[Index] = set()  # the slots above `accepted` that the peer has as well
         self.last_acknowledged: Index = 0  # the highest slot that it acknowledged
         self.known: Index = 0  # it has every chosen value up to here, as it reported
-        self.window = InflightWindow(settings)
-        self.heard_at = now
-        self.health = PeerHealth()
-        self.acked_round = 0  # the newest heartbeat that it confirmed
-        self.checked_round = 0  # the last heartbeat at which the leader checked for lost messages
         self.checked_accepted: Index = 0  # the value of `accepted` at that check
         self.round_of_news = 0  # the newest round when it last acknowledged something
-        self.sent_round = 0  # the newest round when the leader began to wait for an answer
-        # the end of its lease promise, on the leader's clock, with the margin subtracted
-        self.promised_until = 0.0
-        self.version = 0  # the newest format that it can read; 0: not reported yet
 
     @property
     def match(self) -> Index:
         """The slot up to which the peer reported that it has every chosen value."""
         return self.known
-
-    @property
-    def distance_s(self) -> float:
-        return self.window.distance_s
 
     @property
     def condition(self) -> str:

@@ -16,10 +16,8 @@ their entries in batches, at most one per interval, like the deferred followers 
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any, NamedTuple
 
-import msgspec
-
 from raycons.config import MIB
-from raycons.consensus.configuration import Configuration, Duty
+from raycons.consensus.configuration import Configuration, Duty, decode_configuration
 from raycons.consensus.contract import ENTRY_OVERHEAD_BYTES, NEVER, Entry, Send
 from raycons.consensus.paxos.multipaxos.ballots import Ballot, owner_of
 from raycons.consensus.paxos.multipaxos.eras import Era, era_of
@@ -35,8 +33,6 @@ from raycons.consensus.paxos.multipaxos.messages import (
 from raycons.consensus.quorum import Index, ReplicaId
 
 MAX_CHOSEN_BYTES = 1 * MIB  # the limit for entries in one message; it has at least one entry
-
-_decode_configuration = msgspec.msgpack.Decoder(Configuration).decode
 
 
 class Proposed(NamedTuple):
@@ -131,7 +127,7 @@ class ProxyLeader:
             del self.proposed[slot]
         if message.configuration != self._encoded:
             self._encoded = message.configuration
-            self.era = era_of(message.era, _decode_configuration(message.configuration))
+            self.era = era_of(message.era, decode_configuration(message.configuration))
         for entry in message.entries:
             self.proposed[entry.index] = Proposed(entry, self.era, set())
         self._newest, self._relayed = message, True

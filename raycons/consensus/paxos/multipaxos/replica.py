@@ -16,7 +16,6 @@ from random import Random
 from typing import Any
 
 from raycons.config import RaftSettings
-from raycons.consensus.common.changes import Change
 from raycons.consensus.common.rounds import HeartbeatRounds
 from raycons.consensus.contract import (
     NEVER,
@@ -356,18 +355,6 @@ class MultiPaxosReplica(PaxosState):
             return self.not_leader()
         return self.leadership.propose(data, machine, version, now)
 
-    def propose_change(self, change: Change, based_on: Index, now: float) -> EntryId | Refusal:
-        """Start a change of members."""
-        if self.leadership is None:
-            return self.not_leader()
-        return self.leadership.changes.propose(change, based_on, now)
-
-    def transfer(self, to: ReplicaId, now: float) -> Refusal | None:
-        """Start to hand leadership over."""
-        if self.leadership is None:
-            return self.not_leader()
-        return self.leadership.transfer(to, now)
-
     def read(self, context: ReadContext, now: float) -> None:
         """Start a linearizable read."""
         if self.leadership is None:
@@ -408,21 +395,6 @@ class MultiPaxosReplica(PaxosState):
     def progress(self) -> Mapping[ReplicaId, Progress]:
         """The followers of a leader."""
         return {} if self.leadership is None else self.leadership.progress
-
-    @property
-    def term_start(self) -> Index:
-        """The last slot in which earlier leaders may have got a value chosen."""
-        return 0 if self.leadership is None else self.leadership.term_start
-
-    @property
-    def transferee(self) -> ReplicaId:
-        """The successor in a transfer; 0: none."""
-        return 0 if self.leadership is None else self.leadership.transferee
-
-    @property
-    def uncommitted_bytes(self) -> int:
-        """The size of a leader's own entries that have not committed."""
-        return 0 if self.leadership is None else self.leadership.uncommitted_bytes
 
     def last_used_slot(self) -> Index:
         """The last slot that this replica proposed as the leader, or else knows to be chosen."""

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from raycons.config import RaftSettings
 from raycons.consensus.common.outbox import Outbox
 from raycons.consensus.common.state import ReplicaState
-from raycons.consensus.configuration import Configuration, Duty
+from raycons.consensus.configuration import Configuration, Duty, decode_configuration
 from raycons.consensus.contract import (
     NEVER,
     Apply,
@@ -37,7 +37,7 @@ from raycons.consensus.contract import (
 )
 from raycons.consensus.paxos.multipaxos.ballots import DECIDED, Ballot
 from raycons.consensus.paxos.multipaxos.eras import Era, era_of, joined
-from raycons.consensus.paxos.multipaxos.interpreter import Interpreter, decode_configuration
+from raycons.consensus.paxos.multipaxos.interpreter import Interpreter
 from raycons.consensus.paxos.multipaxos.slots import Slots
 from raycons.consensus.quorum import Index, ReplicaId
 
@@ -356,23 +356,7 @@ class PaxosState(ReplicaState):
             self._durable_commit = self.commit
         return self._durable_commit
 
-    # --- what `replica` implements along with `become_follower` -----------------------------------
-
-    def become_pre_candidate(self, now: float, reason: str) -> None:
-        """Ask the acceptors whether they would promise."""
-        raise NotImplementedError
-
-    def become_candidate(self, now: float, release: bool) -> None:
-        """Begin phase 1 in a new ballot; `release`: the leader requested this campaign."""
-        raise NotImplementedError
-
-    def resume_campaign(self, now: float) -> None:
-        """Become a candidate again in the same ballot."""
-        raise NotImplementedError
-
-    def become_leader(self, now: float) -> None:
-        """Begin phase 2."""
-        raise NotImplementedError
+    # --- what `replica` implements along with the changes of role ---------------------------------
 
     def after_commit(self, entries: Sequence[Entry], eras_changed: bool, now: float) -> None:
         """These entries, up to `commit`, are now known to be chosen; this may change the role."""
