@@ -2,8 +2,8 @@
 
 phases          the phases of a seed: faults, a healed quorum, full recovery
 run             one seed of Raft or MultiPaxos
-members         a member whose every step the invariants check
-proxies         a proxy leader of MultiPaxos
+group           what the parts of a run share, and a member of any protocol
+members         a member whose every step the invariants check, and a proxy leader
 protocols       how to draw and run a seed of each protocol
 campaign        many seeds, in several processes
 rare_events     the events that a campaign should reach

@@ -47,9 +47,7 @@ class CampaignResult(msgspec.Struct, frozen=True):
     events: int
     events_per_second: float
     coverage: dict[str, int]
-    never_reached: list[
-        str
-    ]  # of the listed rare events (`raycons.selftest.simulation.rare_events`)
+    never_reached: list[str]  # of the listed rare events; see `rare_events`
     trace: str  # a checksum over all seeds: equal for equal campaigns
 
 

@@ -1,8 +1,8 @@
 """A member of a group with a log, whose every effect and message the invariants check."""
 
-from collections import deque
 from collections.abc import Callable
 from functools import partial
+from random import Random
 from typing import Any
 
 from raycons.consensus.configuration import Configuration, Duty
@@ -22,68 +22,53 @@ from raycons.consensus.messages import SnapshotChunk
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.raft.messages import Appended, Heartbeat
 from raycons.lab.simulation.buggify import Buggifier
-from raycons.lab.simulation.environment.network import Network
-from raycons.lab.simulation.processes.member_process import (
-    GROUP,
-    EventCounter,
-    MakeMachine,
-    MemberProcess,
-)
-from raycons.lab.simulation.scenario import Scenario
-from raycons.lab.simulation.world import World
+from raycons.lab.simulation.processes.member_process import GROUP, MakeMachine
 from raycons.runtime.member.protocol import ChangeMembership, Submit
+from raycons.runtime.member.proxy_engine import ProxyEngine
 from raycons.runtime.member.storage.layout import GroupKeys
 from raycons.runtime.state_machines.sessions.commands import encode_shared
-from raycons.runtime.store.contract import Batch, Space
+from raycons.runtime.store.contract import Space
 from raycons.runtime.transport.contract import ClientId
-from raycons.selftest.simulation.checks.contract import ProtocolInvariants
+from raycons.selftest.simulation.checks.common import ProtocolInvariants
 from raycons.selftest.simulation.checks.crash_consistency import DiskChecker
 from raycons.selftest.simulation.checks.request_ids import RequestIdChecker
+from raycons.selftest.simulation.group import Group, GroupMember
 
-FREQUENT_MESSAGES = frozenset(
-    (Apply, Persist, PersistAccepted, Send)
-)  # effects that only `ProtocolInvariants` checks
+FREQUENT_MESSAGES = {Apply, Persist, PersistAccepted, Send}  # only the invariants check these
 SHARED_PREFIX = encode_shared([])[:-1]  # without the number of commands
 LOAD_CHANGES = 0.1  # the probability that the load changes with a request
 SPACE_CHANGES = 0.2  # the probability that the free space changes with a piece of a snapshot
 AMPLE_BYTES = 1 << 40
 
 
-class VirtualMember(MemberProcess):
+class VirtualMember(GroupMember):
     """A replica's process and disk, which reports its steps to the invariants."""
 
     def __init__(
         self,
         id: ReplicaId,
-        world: World,
-        network: Network,
-        invariants: ProtocolInvariants,
-        scenario: Scenario,
+        group: Group,
         make_machine: MakeMachine,
-        counted: EventCounter,
+        duty: Duty,
+        invariants: ProtocolInvariants[Any],
         provocations: Buggifier,
-        duty: Duty = Duty.ALL,
     ) -> None:
-        super().__init__(id, world, network, scenario, make_machine, counted, duty=duty)
+        super().__init__(id, group, make_machine, duty)
         self._invariants = invariants
         self._request_ids = RequestIdChecker(id)
         self._local_checker = invariants.local_checker
         self._provocations = provocations
         self.disk.lateness_s = provocations.sync_lateness_s
-        if "lost-fsync" in scenario.rates:
+        if "lost-fsync" in group.scenario.rates:
             self.disk.drop_syncs()
-        self._drawn_space = world.random(f"free space {id}")
-        self.doubtful = False  # its disk has lost synced data: no quorum may count on it
+        self._drawn_space = group.world.random(f"free space {id}")
         self.slow_heartbeats = 0  # how many it sent at the pace of an idle group
-        # Copies of the store as earlier incarnations left it, the newest last.
-        self.earlier: deque[tuple[int, Batch]] = deque(maxlen=3)
 
     # --- life -------------------------------------------------------------------------------------
 
     def create(self, configuration: Configuration) -> None:
-        """Make the store of a fresh replica, which connects from now on."""
-        self.bootstrap(configuration)
-        self._mirror = self._invariants.on_store_created(self.id, configuration)
+        super().create(configuration)
+        self.mirror = self._invariants.on_store_created(self.id, configuration)
         self._image = DiskChecker(
             self.id,
             GROUP,
@@ -92,7 +77,6 @@ class VirtualMember(MemberProcess):
             keeps_later=self._scenario.protocol == "multipaxos",
         )
         self.disk.written = self._image.on_written
-        self._network.add(self)
 
     def _open(self) -> None:
         super()._open()
@@ -117,13 +101,8 @@ class VirtualMember(MemberProcess):
         self._local_checker.on_started(replica, lambda: self.now)
 
     def crash(self) -> None:
-        """Crash the process; its disk loses what it had not synced."""
-        if not self.running:
-            return
         self._local_checker.on_stopped(self.id)
         super().crash()
-        if "impostor" in self._scenario.rates:
-            self.earlier.append((self.greeting.incarnation, self.disk.as_batch()))
 
     def crash_and_lose_writes(self, batches: int) -> int:
         """Crash the process; its disk also loses batches that it had reported as durable.
@@ -133,7 +112,7 @@ class VirtualMember(MemberProcess):
         """
         self.crash()
         keys = GroupKeys(GROUP)
-        last_of_configuration = keys.entry(self._mirror.configurations[-1][0])
+        last_of_configuration = keys.entry(self.mirror.configurations[-1][0])
 
         def must_stay(space: Space, key: bytes) -> bool:
             if space is Space.META:
@@ -143,7 +122,7 @@ class VirtualMember(MemberProcess):
         forgotten = self.disk.lose_synced_batches(batches, must_stay)
         if forgotten:
             self.doubtful = True
-            self._mirror.disk_lost_data()
+            self.mirror.disk_lost_data()
         return forgotten
 
     def change_clock(self, rate: float, forward_s: float) -> None:
@@ -157,20 +136,9 @@ class VirtualMember(MemberProcess):
         return self._world.now * (1 + self._scenario.drift)
 
     @property
-    def configuration(self) -> Configuration:
-        """The configuration that it uses, or will use after its restart."""
-        configuration: Configuration = self._mirror.configuration
-        return configuration
-
-    @property
     def committed_configuration(self) -> Configuration:
         """The newest configuration that its group has committed, whether it knows that or not."""
         return self._invariants.committed_configuration
-
-    @property
-    def is_healthy(self) -> bool:
-        """Whether the member is in service and its disk undamaged."""
-        return not (self.destroyed or self.disk.is_corrupt or self.doubtful)
 
     @property
     def replica(self) -> Replica | None:
@@ -179,23 +147,12 @@ class VirtualMember(MemberProcess):
 
     @property
     def is_leader(self) -> bool:
-        """Whether it considers itself the leader."""
         return self.engine is not None and self.engine.replica.role == "leader"
-
-    @property
-    def reported_durable(self) -> Any:
-        """What its disk has reported as durable, as its mirror describes it."""
-        return self._mirror.reported_durable
-
-    def holds_durably(self, vouched: Any) -> bool:
-        """Whether this disk durably holds what another member's `reported_durable` describes."""
-        holds: bool = self._mirror.holds(vouched)
-        return holds
 
     @property
     def logged_configurations(self) -> list[tuple[Index, Configuration]]:
         """The configurations in the log, as of the last start or write."""
-        return [entry for entry in self._mirror.logged_configurations if entry[1].peers]
+        return [entry for entry in self.mirror.logged_configurations if entry[1].peers]
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -241,13 +198,13 @@ class VirtualMember(MemberProcess):
         return admitted
 
     def _became_durable(self, incarnation: int, number: int) -> None:
-        self._mirror.on_synced(self.disk.batches_durable)
+        self.mirror.on_synced(self.disk.batches_durable)
         super()._became_durable(incarnation, number)
 
     def _report_durable(self, number: int, now: float) -> None:
         super()._report_durable(number, now)
         assert self.engine is not None
-        self._local_checker.check_local_state(self.engine.replica, self._mirror)
+        self._local_checker.check_local_state(self.engine.replica, self.mirror)
 
     # --- actions ----------------------------------------------------------------------------------
 
@@ -258,8 +215,8 @@ class VirtualMember(MemberProcess):
             self._counted("lingered" if serves else "stepped down while lingering", {})
         super()._end_turn(now)
         base = self.engine.replica.log.base
-        if base.index > self._mirror.base.index:
-            self._mirror.on_compacted(base)
+        if base.index > self.mirror.base.index:
+            self.mirror.on_compacted(base)
 
     def _drain(self, original: Callable[[float], list[Effect]], now: float) -> list[Effect]:
         effects = original(now)
@@ -269,7 +226,7 @@ class VirtualMember(MemberProcess):
                 if type(effect) is Apply:
                     self._invariants.time.on_applied(effect.entries, self._fastest_now)
             self._invariants.check_effects(self.engine.replica, effects, now)
-            self._local_checker.check_local_state(self.engine.replica, self._mirror)
+            self._local_checker.check_local_state(self.engine.replica, self.mirror)
             rare = [effect for effect in effects if type(effect) not in FREQUENT_MESSAGES]
             if rare:
                 self._local_checker.check_effects(self.engine.replica, rare)
@@ -308,7 +265,7 @@ class VirtualMember(MemberProcess):
         super().send(to, message)
 
     def sync(self, number: int) -> None:
-        self._mirror.on_write_submitted(number, self.disk.batches_written)
+        self.mirror.on_write_submitted(number, self.disk.batches_written)
         super().sync(number)
 
     def event(self, name: str, fields: dict[str, Any]) -> None:
@@ -322,3 +279,15 @@ class VirtualMember(MemberProcess):
         """As in production, a replica that its leader retired never serves again."""
         self.crash()
         self.destroyed = True
+
+
+class VirtualProxy(GroupMember):
+    """A proxy leader. No invariant watches it: its errors show at the other members."""
+
+    engine: ProxyEngine | None  # type: ignore[assignment]  # another one, behind the same ports
+    replica = None
+    slow_heartbeats = 0
+    logged_configurations = ()
+
+    def _open_engine(self, random: Random) -> ProxyEngine:  # type: ignore[override]
+        return ProxyEngine(group=GROUP, store=self.disk, ports=self, version=self._scenario.version)

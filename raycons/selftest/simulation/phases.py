@@ -1,22 +1,26 @@
 """The phases of one seed, under any protocol: faults, then a healed quorum, then everything healed.
 
-First, faults are injected. Then a quorum is healed, and every client must complete a new write.
-Then everything is healed, and every client must complete another, and every member must catch up
+In a group, faults are injected first. Then a quorum is healed, and every client must complete a new
+write. Then everything is healed: every client must complete another, and every member must catch up
 while the clients keep writing. Each of the two recoveries has a limit in virtual time.
 """
 
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import msgspec
 
-from raycons.consensus.configuration import Configuration
+from raycons.consensus.configuration import Configuration, Duty, Peer, Role, duties
 from raycons.consensus.quorum import ReplicaId
+from raycons.consensus.shapes import renumbered
 from raycons.lab.simulation.byte_limits import lowered_limits
 from raycons.lab.simulation.processes.clients import WorkloadClient
-from raycons.lab.simulation.scenario import Scenario
+from raycons.lab.simulation.quorums import draw_shape
+from raycons.lab.simulation.scenario import SHARE_OF_FAULTS, Scenario, draw
 from raycons.lab.simulation.world import Violation, World, rare_garbage_collections
+from raycons.selftest.simulation.group import Group, GroupMember
 from raycons.selftest.simulation.nemesis.faults import Nemesis
 from raycons.selftest.simulation.nemesis.healed_quorum import choose_quorum_to_heal
 from raycons.selftest.simulation.nemesis.reconfiguration import Reconfigurer
@@ -45,16 +49,13 @@ class SeedResult(msgspec.Struct, frozen=True):
     story: list[str]  # the last events, if an invariant was violated
 
 
-class PhasedRun:
-    """Takes a simulated world, which the subclass has built, through the phases of one seed."""
+class SeedRun(ABC):
+    """The run of one seed, whose world the subclass builds."""
 
-    world: World
-    scenario: Scenario
-    members: Mapping[ReplicaId, Any]
-    callers: Sequence[WorkloadClient]
-    operator: Reconfigurer[Any]
-    nemesis: Nemesis
-    events: Counter[str]
+    def __init__(self, seed: int, scenario: Scenario) -> None:
+        self.world = World(seed)
+        self.scenario = scenario
+        self.events: Counter[str] = Counter()
 
     @rare_garbage_collections()
     def execute(self, seconds: float) -> SeedResult:
@@ -80,6 +81,77 @@ class PhasedRun:
             coverage=coverage,
             story=self.world.event_log() if violation else [],
         )
+
+    def _await(
+        self,
+        invariant: str,
+        holds: Callable[[], bool],
+        describe: Callable[[], str],
+        patience_s: float = RECOVERY_S,
+    ) -> None:
+        patience_s *= self.scenario.slowdown
+        self.world.run(self.world.now + patience_s, holds)
+        if not holds():
+            late = (
+                f"{patience_s:.1f} s after the faults ended: {describe()}; {self._describe_state()}"
+            )
+            raise self.world.timestamp(Violation(invariant, late))
+
+    @abstractmethod
+    def _run_with_faults(self, seconds: float) -> None: ...
+
+    @abstractmethod
+    def _describe_state(self) -> str:
+        """The state of all members, in words, for the message about missing progress."""
+
+    def _coverage(self) -> dict[str, int]:
+        """How often each event happened."""
+        return dict(sorted(self.events.items()))
+
+    def _fingerprint(self, coverage: dict[str, int]) -> tuple[int, ...]:
+        """Numbers that must be equal for equal runs, in addition to the order of events."""
+        return tuple(coverage.values())
+
+
+class GroupRun[M: GroupMember](SeedRun):
+    """Takes a group through the phases of one seed."""
+
+    callers: Sequence[WorkloadClient]
+    operator: Reconfigurer[M]
+    nemesis: Nemesis
+
+    def __init__(self, seed: int, scenario: Scenario) -> None:
+        super().__init__(seed, scenario)
+        self.group = Group(self.world, scenario, self.events)
+        self.network = self.group.network
+        self.members: dict[ReplicaId, M] = self.group.members
+
+    @abstractmethod
+    def _build(self, id: ReplicaId, duty: Duty) -> M:
+        """A member without a store."""
+
+    def _create_founders(self, **settings: Any) -> None:
+        """Create the first members, which all know each other; `settings` of the configuration."""
+        voters, size = self.scenario.voters, self.scenario.voters + self.scenario.learners
+        peers = []
+        for id, duty in enumerate(duties(self.scenario.roles, size), 1):
+            member = self.members[id] = self._build(id, duty)
+            is_voter = duty == Duty.ACCEPTOR or (duty == Duty.ALL and id <= voters)
+            role = Role.VOTER if is_voter else Role.LEARNER
+            peers.append(Peer(id, member.nonce, role, host=f"host-{id}", duty=duty))
+        ids = [peer.id for peer in peers if peer.role == Role.VOTER]
+        shape = draw_shape(self.world.random("quorums"), self.scenario.quorums, len(ids))
+        first = Configuration(
+            tuple(peers), next_id=len(peers) + 1, shape=renumbered(shape, ids), **settings
+        )
+        for member in self.members.values():
+            member.create(first)
+
+    def _build_joiner(self, id: ReplicaId, duty: Duty = Duty.ALL) -> M:
+        """Create the store of a replica with a reserved id; it learns the configuration later."""
+        member = self.members[id] = self._build(id, duty)
+        member.create(Configuration((), 1))
+        return member
 
     def _run_with_faults(self, seconds: float) -> None:
         for member in self.members.values():
@@ -131,38 +203,38 @@ class PhasedRun:
             lambda: f"{[caller.id for caller in self.callers if caller.busy]} still wait",
         )
 
-    def _await(
-        self,
-        invariant: str,
-        holds: Callable[[], bool],
-        describe: Callable[[], str],
-        patience_s: float = RECOVERY_S,
-    ) -> None:
-        patience_s *= self.scenario.slowdown
-        self.world.run(self.world.now + patience_s, holds)
-        if not holds():
-            late = (
-                f"{patience_s:.1f} s after the faults ended: {describe()}; {self._describe_state()}"
-            )
-            raise self.world.timestamp(Violation(invariant, late))
-
-    # --- what each protocol's subclass provides ---------------------------------------------------
-
     def _await_catch_up(self) -> None:
         """Wait until all members have what they missed; without a log, they need nothing."""
 
+    @abstractmethod
     def _configurations(self) -> list[Configuration]:
         """All configurations that may be in force."""
-        raise NotImplementedError
 
-    def _describe_state(self) -> str:
-        """The state of all members, in words, for the message about missing progress."""
-        raise NotImplementedError
+    def _common_coverage(self, outcomes: Counter[str]) -> Counter[str]:
+        """The members' events, the faults, and the `outcomes` of the clients' operations."""
+        counts = Counter(self.events)
+        counts.update(prefixed("fault", self.nemesis.counts))
+        counts.update(prefixed("order", self.operator.counts))
+        counts.update(prefixed("impostor", self.nemesis.impostors.counts))
+        counts.update(prefixed("result", outcomes))
+        return counts
 
-    def _coverage(self) -> dict[str, int]:
-        """How often each event happened."""
-        raise NotImplementedError
 
-    def _fingerprint(self, coverage: dict[str, int]) -> tuple[int, ...]:
-        """Numbers that must be equal for equal runs, in addition to the order of events."""
-        raise NotImplementedError
+def prefixed(prefix: str, counts: Mapping[str, int]) -> dict[str, int]:
+    """The counts, with a word before each name."""
+    return {f"{prefix} {name}": count for name, count in counts.items()}
+
+
+def draw_own_faults(seed: int, purpose: str, faults: dict[str, float], decades: float) -> Scenario:
+    """The scenario of a run without a group, to which most of its fields don't apply.
+
+    It has some of the `faults`, each at a rate up to `decades` below the given one.
+    """
+    world = World(seed)
+    random = world.random(purpose)
+    rates = {
+        kind: highest * 10 ** random.uniform(-decades, 0.0)
+        for kind, highest in faults.items()
+        if random.random() < SHARE_OF_FAULTS
+    }
+    return msgspec.structs.replace(draw(world.random("scenario")), rates=rates, bends={})

@@ -1,48 +1,23 @@
 """The simulated protocols: how to draw and run a seed of each."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple, Protocol, runtime_checkable
+from typing import NamedTuple
 
-from raycons.consensus.quorum import ReplicaId
 from raycons.errors import BadArgument
-from raycons.lab.simulation.environment.network import Network
-from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.scenario import Scenario, draw_seed, draw_seed_with_separate_roles
-from raycons.lab.simulation.world import World
 from raycons.selftest.simulation import rare_events
 from raycons.selftest.simulation.archive.run import EXPECTED_EVENTS as ARCHIVE_EVENTS
 from raycons.selftest.simulation.archive.run import ArchiveRun, draw_archive_scenario
-from raycons.selftest.simulation.caspaxos import rare_events as rare_registers
 from raycons.selftest.simulation.caspaxos.run import RegisterRun
+from raycons.selftest.simulation.caspaxos.scenario import EXPECTED_EVENTS as REGISTER_EVENTS
 from raycons.selftest.simulation.caspaxos.scenario import draw_register_scenario
 from raycons.selftest.simulation.objects.run import EXPECTED_EVENTS as OBJECT_EVENTS
 from raycons.selftest.simulation.objects.run import ObjectRun, draw_object_scenario
-from raycons.selftest.simulation.phases import SeedResult
+from raycons.selftest.simulation.phases import SeedResult, SeedRun
 from raycons.selftest.simulation.run import LogRun
 from raycons.selftest.simulation.transactions.run import EXPECTED_EVENTS as TRANSACTION_EVENTS
-from raycons.selftest.simulation.transactions.run import TransactionRun
-from raycons.selftest.simulation.transactions.scenario import draw_transaction_scenario
-
-
-class SeedRun(Protocol):
-    """The run of one seed."""
-
-    def execute(self, seconds: float) -> SeedResult:
-        """Run `seconds` with faults, then the recovery."""
-
-
-@runtime_checkable
-class GroupRun(SeedRun, Protocol):
-    """The run of a group, of which a chart can be drawn."""
-
-    scenario: Scenario
-    world: World
-    network: Network
-
-    @property
-    def members(self) -> Mapping[ReplicaId, MemberProcess]:
-        """All members that ever existed."""
+from raycons.selftest.simulation.transactions.run import TransactionRun, draw_transaction_scenario
 
 
 class ProtocolSimulator(NamedTuple):
@@ -65,9 +40,7 @@ SIMULATORS = {
     "multipaxos-apart": ProtocolSimulator(
         draw_seed_with_separate_roles, LogRun, rare_events.SEPARATE_ROLES_EVENTS
     ),
-    "caspaxos": ProtocolSimulator(
-        draw_register_scenario, RegisterRun, rare_registers.EXPECTED_EVENTS
-    ),
+    "caspaxos": ProtocolSimulator(draw_register_scenario, RegisterRun, REGISTER_EVENTS),
     "transactions": ProtocolSimulator(
         draw_transaction_scenario, TransactionRun, TRANSACTION_EVENTS
     ),

@@ -4,7 +4,8 @@ from raycons.charts.events import Event, Kind
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.tracing import GroupTracer
 from raycons.runtime.member.monitoring.trace_recorder import separate_roles
-from raycons.selftest.simulation.protocols import GroupRun, simulator_for
+from raycons.selftest.simulation.phases import GroupRun
+from raycons.selftest.simulation.protocols import simulator_for
 from raycons.trace.pairing import merge_histories
 from raycons.trace.trace import Trace
 

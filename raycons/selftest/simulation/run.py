@@ -3,7 +3,6 @@
 Besides the checks that all protocols share (`phases`), all members must end with equal states.
 """
 
-from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 from typing import Any
@@ -11,162 +10,99 @@ from zlib import crc32
 
 import msgspec
 
-from raycons.consensus.configuration import Configuration, Duty, Peer, Role, duties
+from raycons.consensus.configuration import Configuration, Duty, decode_configuration
 from raycons.consensus.contract import EntryKind
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.consensus.shapes import renumbered
 from raycons.lab.simulation.buggify import Buggifier
-from raycons.lab.simulation.environment.network import EndpointId, Network
+from raycons.lab.simulation.environment.network import EndpointId
 from raycons.lab.simulation.processes.clients import KvClient, WorkloadClient
 from raycons.lab.simulation.processes.key_expiry import KeyExpiryChecker
-from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.processes.read_levels import RevisionTimeline, SessionExpectations
-from raycons.lab.simulation.quorums import draw_shape
 from raycons.lab.simulation.scenario import Scenario, draw_seed
-from raycons.lab.simulation.world import Violation, World
+from raycons.lab.simulation.world import Violation
 from raycons.runtime.member.protocol import GetStatus, StatusReply
 from raycons.runtime.member.storage.state import WriteBehindState
 from raycons.runtime.state_machines.contract import Machine, State
-from raycons.runtime.state_machines.kv.commands import Operation
 from raycons.runtime.state_machines.kv.machine import KeyValueMachine
 from raycons.runtime.state_machines.sessions.table import SessionTable
-from raycons.selftest.simulation.checks.contract import invariants_for
-from raycons.selftest.simulation.checks.history import SESSIONS
+from raycons.selftest.simulation.checks.history import (
+    KEY_VALUE,
+    SESSIONS,
+    HistoryChecker,
+    observe_commands,
+)
 from raycons.selftest.simulation.checks.multipaxos_invariants import MultiPaxosInvariants
-from raycons.selftest.simulation.checks.observer import observe_commands
+from raycons.selftest.simulation.checks.oracle import Oracle
+from raycons.selftest.simulation.checks.raft_invariants import RaftInvariants
 from raycons.selftest.simulation.checks.replica_states import RecordingState, StateChecker
 from raycons.selftest.simulation.coordination.client_pool import LockClientPool
 from raycons.selftest.simulation.coordination.lock_clients import GRACE_S
-from raycons.selftest.simulation.members import VirtualMember
+from raycons.selftest.simulation.group import GroupMember
+from raycons.selftest.simulation.members import VirtualMember, VirtualProxy
 from raycons.selftest.simulation.nemesis.faults import Nemesis
-from raycons.selftest.simulation.nemesis.impostors import ImpostorInjector
 from raycons.selftest.simulation.nemesis.log_reconfiguration import (
     LogReconfigurer,
     RoleReconfigurer,
 )
-from raycons.selftest.simulation.phases import RECOVERY_S, PhasedRun
-from raycons.selftest.simulation.proxies import VirtualProxy
-from raycons.selftest.simulation.rare_events import COUNTED_REASONS
+from raycons.selftest.simulation.phases import RECOVERY_S, GroupRun, prefixed
 
 # A missing entry may need a message, a sync and an answer of its own, if the settings say so.
 ENTRY_S = 0.03
 RESETS = 4  # how often to interrupt the connections of clients that hold a claim
 
 
-class LogRun(PhasedRun):
+class LogRun(GroupRun[VirtualMember | VirtualProxy]):
     """Everything in one seed. `scenario`, if given, replaces the one that the seed draws."""
 
     def __init__(self, seed: int, scenario: Scenario | None = None, protocol: str = "raft") -> None:
-        self.world = World(seed)
-        self.scenario = scenario or draw_seed(seed, protocol)
-        self.network = Network(
-            self.world, self.world.random("network"), self.scenario.weather, self.scenario.rtt_s
-        )
-        self.invariants = invariants_for(self.scenario.protocol)
+        scenario = scenario or draw_seed(seed, protocol)
+        super().__init__(seed, scenario)
+        is_paxos = scenario.protocol == "multipaxos"
+        self.invariants = MultiPaxosInvariants() if is_paxos else RaftInvariants()
         self.states = StateChecker()
-        self._sharing = LockClientPool(self.world, self.network, self.scenario, self.invariants)
-        self.history = self._sharing.history
-        self.provocations = Buggifier(self.world.random("provocation"), self.scenario.bends)
-        self.members: dict[ReplicaId, VirtualMember | VirtualProxy] = {}
-        self.events: Counter[str] = Counter()
+        self._sharing: LockClientPool | None = None  # most seeds have no clients with locks
+        if scenario.sharing is None:
+            oracle = Oracle(scenario.key_value.max_value_bytes)
+            self.history = HistoryChecker(self.invariants, oracle)
+        else:
+            self._sharing = LockClientPool(self.group, scenario.sharing, self.invariants)
+            self.history = self._sharing.history
+        self.provocations = Buggifier(self.world.random("provocation"), scenario.bends)
         self._timeline = RevisionTimeline()
-        self._key_expiry = KeyExpiryChecker(self.world, self.scenario.drift, self._jumped_s)
+        self._key_expiry = KeyExpiryChecker(self.world, scenario.drift, self._jumped_s)
         self.history.oracle.on_expired = self._key_expiry.on_expired
-        self._create_founders()
-        self.callers: list[WorkloadClient] = [
-            self._create_client(-number) for number in range(1, self.scenario.clients + 1)
+        self._create_founders(
+            version=scenario.version, lease_s=scenario.lease_s, window=scenario.window
+        )
+        self.callers = [
+            *(self._create_client(-number) for number in range(1, scenario.clients + 1)),
+            *(self._sharing.create_clients() if self._sharing else ()),
         ]
-        self.callers += self._sharing.create_clients(self.members)
-        looks_after = RoleReconfigurer if self.scenario.roles else LogReconfigurer
-        self.operator = looks_after(
-            self.world, self.network, self.scenario, self.members, self._build_joiner
-        )
-        self.impostors = ImpostorInjector(self.world, self.network, self._make_impostor)
-        self.nemesis = Nemesis(
-            self.world,
-            self.network,
-            self.scenario,
-            self.members,
-            self.callers,
-            self.operator,
-            self.impostors,
-        )
+        looks_after = RoleReconfigurer if scenario.roles else LogReconfigurer
+        self.operator = looks_after(self.group, self._build_joiner)
+        self.nemesis = Nemesis(self.group, self.callers, self.operator, self._make_impostor)
 
     # --- building ---------------------------------------------------------------------------------
-
-    def _create_founders(self) -> None:
-        """Create the first members, which all know each other."""
-        voters, size = self.scenario.voters, self.scenario.voters + self.scenario.learners
-        founders = duties(self.scenario.roles, size)
-        for id, duty in enumerate(founders, 1):
-            self._build(id, duty)
-        ids = [member.id for member in self.members.values() if _is_voter(member, voters)]
-        shape = draw_shape(self.world.random("quorums"), self.scenario.quorums, len(ids))
-        first = Configuration(
-            tuple(
-                Peer(
-                    member.id,
-                    member.nonce,
-                    Role.VOTER if member.id in ids else Role.LEARNER,
-                    host=f"host-{member.id}",
-                    duty=member.duty,
-                )
-                for member in self.members.values()
-            ),
-            next_id=len(founders) + 1,
-            version=self.scenario.version,
-            lease_s=self.scenario.lease_s,
-            window=self.scenario.window,
-            shape=renumbered(shape, ids),
-        )
-        for member in self.members.values():
-            member.create(first)
 
     def _create_client(self, id: EndpointId) -> WorkloadClient:
         return KvClient(
             id,
-            self.world,
-            self.network,
-            self.scenario,
-            self.members,
+            *self.group.for_clients,
             self.history,
-            self._min_revision,
+            lambda operation: self.history.floor,
             self._expectations if self.scenario.levels is not None else None,
             self._key_expiry if self.scenario.key_ttl_s else None,
         )
 
-    def _build_joiner(self, id: ReplicaId, duty: Duty = Duty.ALL) -> VirtualMember | VirtualProxy:
-        """Create the store of a replica with a reserved id; its log will hold its configuration."""
-        member = self._build(id, duty)
-        member.create(Configuration((), 1))
-        return member
-
     def _build(self, id: ReplicaId, duty: Duty) -> VirtualMember | VirtualProxy:
-        member: VirtualMember | VirtualProxy
         if duty == Duty.PROXY:
-            member = VirtualProxy(id, self.world, self.network, self.scenario, self._count_event)
-            self.members[id] = member
-            return member
-        member = VirtualMember(
-            id,
-            self.world,
-            self.network,
-            self.invariants,
-            self.scenario,
-            partial(self._make_machine, id),
-            self._count_event,
-            self.provocations,
-            duty,
-        )
-        self.members[id] = member
-        return member
+            return VirtualProxy(id, self.group, duty=duty)
+        machine = partial(self._make_machine, id)
+        return VirtualMember(id, self.group, machine, duty, self.invariants, self.provocations)
 
-    def _make_impostor(self, id: ReplicaId, address: EndpointId) -> MemberProcess:
-        machine = self._make_unwatched_machine
-        return MemberProcess(
-            id, self.world, self.network, self.scenario, machine, _ignore_event, address
-        )
+    def _make_impostor(self, id: ReplicaId, address: EndpointId) -> GroupMember:
+        return GroupMember(id, self.group, self._make_unwatched_machine, address=address)
 
     def _make_unwatched_machine(self, state: State) -> SessionTable:
         return SessionTable(KeyValueMachine(state, self.scenario.key_value), state)
@@ -176,13 +112,12 @@ class LogRun(PhasedRun):
         watched = RecordingState(state, f"replica {id}", self.states)
         key_value = KeyValueMachine(watched, self.scenario.key_value)
         sessions = SessionTable(key_value, watched)
-        self._sharing.observe(key_value)
-        observe_commands(sessions, SESSIONS, self.history)
+        check, sharing = self.history.on_command, self._sharing
+        check_keys = partial(sharing.on_command, key_value) if sharing else check
+        observe_commands(key_value, KEY_VALUE, check_keys)
+        observe_commands(sessions, SESSIONS, check)
         watched.watch(sessions)
         return sessions
-
-    def _min_revision(self, _: Operation) -> int:
-        return self.history.floor
 
     def _jumped_s(self) -> float:
         return sum(member.clock.jumped_s for member in self.members.values())
@@ -191,14 +126,6 @@ class LogRun(PhasedRun):
         slowest = 1 - self.scenario.drift
         committed = partial(getattr, self.history.oracle, "revision")
         return SessionExpectations(self._timeline, committed, slowest, self.events)
-
-    def _count_event(self, name: str, fields: dict[str, Any]) -> None:
-        if name == "role-changed":
-            self.events[f"became-{fields['role']}"] += 1
-            if fields["reason"] in COUNTED_REASONS:
-                self.events[f"because {fields['reason']}"] += 1
-        else:
-            self.events[name] += 1
 
     # --- running ----------------------------------------------------------------------------------
 
@@ -226,7 +153,7 @@ class LogRun(PhasedRun):
             if isinstance(replica, MultiPaxosReplica) and replica.leadership is not None:
                 for entry, _ in replica.leadership.assigned.values():
                     if entry.kind == EntryKind.CONFIGURATION:
-                        yield msgspec.msgpack.decode(entry.data, type=Configuration)
+                        yield decode_configuration(entry.data)
 
     def _await_catch_up(self) -> None:
         missed = self.invariants.committed_index
@@ -242,9 +169,7 @@ class LogRun(PhasedRun):
         )
 
     def _recover(self) -> None:
-        """As in PhasedRun; all states must become equal, and clients connect to all members,
-        too.
-        """
+        """As in GroupRun; all states must become equal, and clients connect to all members."""
         super()._recover()
         behind = self.invariants.committed_index - min(self._commit_indexes().values(), default=0)
         self._await(
@@ -263,17 +188,16 @@ class LogRun(PhasedRun):
             lambda: not self._missing_connections(),
             lambda: f"not connected: {self._missing_connections()}",
         )
+        if self._sharing and self._sharing.clients:
+            self._disturb_holders(self._sharing)
 
-        if self._sharing.clients:
-            self._disturb_holders()
-
-    def _disturb_holders(self) -> None:
+    def _disturb_holders(self, sharing: LockClientPool) -> None:
         """Interrupt connections, crash the leader, pause: none of it may end a lease or claim.
 
         Clients renew a lease after a third of its time. With the smallest limits, the next leader
         may need longer than the rest to learn what was chosen; leases may then end.
         """
-        world, sharing = self.world, self._sharing
+        world = self.world
         sharing.hold_forever()
         self._await("progress", lambda: sharing.all_hold, lambda: "a client waits for a free lock")
         for _ in range(RESETS):
@@ -296,11 +220,11 @@ class LogRun(PhasedRun):
         if soon and not sharing.all_hold:
             raise world.timestamp(Violation("leases-last", "a change of leader has ended a claim"))
         if soon:
-            self._stall_holders()
+            self._stall_holders(sharing)
 
-    def _stall_holders(self) -> None:
+    def _stall_holders(self, sharing: LockClientPool) -> None:
         """Have the clients run nothing for long, as in a call into C code, under two leaders."""
-        world, sharing = self.world, self._sharing
+        world = self.world
         crashed = [member for member in self._current_members() if member.is_leader]
         for client in sharing.clients:
             client.pause()
@@ -398,15 +322,12 @@ class LogRun(PhasedRun):
         return (crc32(done.encode()),)  # equal in every process for equal runs
 
     def _coverage(self) -> dict[str, int]:
-        counts = Counter(self.events)
-        counts.update({f"fault {kind}": count for kind, count in self.nemesis.counts.items()})
-        counts.update({f"order {name}": count for name, count in self.operator.counts.items()})
-        counts.update({f"impostor {kind}": n for kind, n in self.impostors.counts.items()})
-        counts.update({f"result {name}": count for name, count in self.history.outcomes.items()})
-        counts.update({f"bend {point}": n for point, n in self.provocations.counts.items()})
+        counts = self._common_coverage(self.history.outcomes)
+        counts.update(prefixed("bend", self.provocations.counts))
         for member in self.members.values():
             counts.update({f"sent {kind.__name__}": n for kind, n in member.sent.items()})
-        counts.update({f"sharing {name}": n for name, n in self._sharing.counts().items()})
+        if self._sharing:
+            counts.update(prefixed("sharing", self._sharing.oracle.counts))
         counts["sent Heartbeat of an idle group"] = sum(
             member.slow_heartbeats for member in self.members.values()
         )
@@ -419,12 +340,3 @@ class LogRun(PhasedRun):
         counts["keys expired"] = self._key_expiry.expired
         counts["messages"] = self.network.delivered
         return dict(counts)
-
-
-def _is_voter(member: VirtualMember | VirtualProxy, voters: int) -> bool:
-    """Whether a founder is a voter: an acceptor, or one of the first `voters` members."""
-    return member.duty == Duty.ACCEPTOR or (member.duty == Duty.ALL and member.id <= voters)
-
-
-def _ignore_event(name: str, fields: dict[str, Any]) -> None:
-    """Coverage counts members only, not impostors."""

@@ -11,7 +11,7 @@ from raycons.lab.simulation.scenario import Scenario
 from raycons.runtime.member.serving import command_pacing, pacing
 from raycons.selftest.simulation import rare_events
 from raycons.selftest.simulation.campaign import simulate
-from raycons.selftest.simulation.caspaxos import rare_events as rare_registers
+from raycons.selftest.simulation.caspaxos import scenario as registers
 from raycons.selftest.simulation.protocols import GROUP_PROTOCOLS, simulator_for
 
 
@@ -55,7 +55,7 @@ def favors(scenario: Scenario, event: str) -> bool:
 @pytest.mark.parametrize("protocol", GROUP_PROTOCOLS)
 def test_a_campaign_reaches_every_kind_of_backpressure(protocol: str) -> None:
     simulator = simulator_for(protocol)
-    missing = [*(rare_registers if protocol == "caspaxos" else rare_events).BACKPRESSURE_EVENTS]
+    missing = [*(registers if protocol == "caspaxos" else rare_events).BACKPRESSURE_EVENTS]
     assert set(missing) <= set(simulator.listed)
     for seed in range(4000):
         if missing and favors(simulator.draw(seed), missing[0]):

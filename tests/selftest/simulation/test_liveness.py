@@ -80,7 +80,7 @@ def test_no_second_disk_is_lost_before_the_replacement_of_the_first_has_committe
     meanwhile: set[object] = set()
 
     def look(_: None) -> None:
-        if lost.id in leader.committed_configuration.outgoing - leader.configuration.ids:
+        if lost.id in leader.committed_configuration.outgoing - leader.mirror.configuration.ids:
             meanwhile.update(victims(run))
         run.world.after(0.0002, look, None)  # more often than a disk syncs
 

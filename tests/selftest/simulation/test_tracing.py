@@ -9,7 +9,8 @@ from raycons.lab.experiments.workload import Workload
 from raycons.lab.simulation.environment.network import BlockMode, split
 from raycons.lab.simulation.tracing import GroupTracer
 from raycons.lab.traces.simulated import simulate
-from raycons.selftest.simulation.protocols import GROUP_PROTOCOLS, GroupRun, simulator_for
+from raycons.selftest.simulation.phases import GroupRun
+from raycons.selftest.simulation.protocols import GROUP_PROTOCOLS, simulator_for
 from raycons.trace.pairing import merge_histories
 from raycons.trace.spans import outages
 from raycons.trace.trace import Trace

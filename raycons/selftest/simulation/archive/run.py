@@ -1,19 +1,15 @@
 """One seed of clusters on an archive: faults, then none, and then the loss of all disks."""
 
-from collections import Counter
-
-from msgspec.structs import replace
-
 from raycons.errors import ArchiveCorrupt
 from raycons.features.archive.core import format
 from raycons.features.archive.core.chain import newest_chain
-from raycons.lab.simulation.scenario import SHARE_OF_FAULTS, Scenario, draw
-from raycons.lab.simulation.world import Violation, World
+from raycons.lab.simulation.scenario import Scenario
+from raycons.lab.simulation.world import Violation
 from raycons.selftest.simulation.archive.auditor import Auditor
 from raycons.selftest.simulation.archive.bucket import LATE_S, URL, Objects, SimulatedBucket
 from raycons.selftest.simulation.archive.disks import SimulatedDisks
 from raycons.selftest.simulation.archive.sites import NAME, SIZES, Site
-from raycons.selftest.simulation.phases import PhasedRun, SeedResult
+from raycons.selftest.simulation.phases import SeedResult, SeedRun, draw_own_faults
 
 SITES = 3
 STRETCH = 10  # virtual seconds for each that is asked for: an archive's times are long
@@ -49,24 +45,16 @@ EXPECTED_EVENTS = (
 
 
 def draw_archive_scenario(seed: int) -> Scenario:
-    """The scenario of the seed; only its rates concern an archive."""
-    world = World(seed)
-    random = world.random("archive")
-    rates = {
-        kind: highest * 10 ** random.uniform(-0.7, 0.0)
-        for kind, highest in FAULTS.items()
-        if random.random() < SHARE_OF_FAULTS
-    }
-    return replace(draw(world.random("scenario")), rates=rates, bends={})
+    """The scenario of the seed."""
+    return draw_own_faults(seed, "archive", FAULTS, decades=0.7)
 
 
-class ArchiveRun(PhasedRun):
+class ArchiveRun(SeedRun):
     """The simulation of one seed."""
 
     def __init__(self, seed: int, scenario: Scenario) -> None:
-        self.scenario = scenario
-        self.world = world = World(seed)
-        self.events = events = Counter[str]()
+        super().__init__(seed, scenario)
+        world, events = self.world, self.events
         self._random = world.random("faults")
         self._rates = scenario.rates
         self._objects = Objects(self._check_readable)
@@ -196,9 +184,3 @@ class ArchiveRun(PhasedRun):
 
     def _describe_state(self) -> str:
         return f"serving: {[site.id for site in self._sites if site.claim is not None]}"
-
-    def _coverage(self) -> dict[str, int]:
-        return dict(sorted(self.events.items()))
-
-    def _fingerprint(self, coverage: dict[str, int]) -> tuple[int, ...]:
-        return tuple(coverage.values())

@@ -63,9 +63,7 @@ class RegisterChain:
         self._highest: dict[int, Ballot] = {}  # the highest proposal of each epoch
         self._epoch = 0  # the head is above all proposals of earlier epochs
         self.released: dict[Ballot, int] = {}  # tombstones that may be erased, with their stamps
-        self.states: list[RegisterState] = [
-            RegisterState(None, 0)
-        ]  # before the first request, after it, ...
+        self.states = [RegisterState(None, 0)]  # before the first request, after it, ...
         self._effects: dict[RequestId, Any] = {}  # the answer to each executed request
         self.places: dict[bytes, tuple[int, Any]] = {}  # by written value: its place and answer
 
@@ -224,8 +222,7 @@ class RegisterChain:
                     return DeleteDone(self._unchanged_revision(outcome), 0), before
                 return DeleteDone(risen, 1), RegisterState(None, risen)
             case Range():
-                found = self._expected_read(before, outcome)
-                return found, before
+                return self._expected_read(before, outcome), before
             case _:
                 raise Violation("machine-answers", f"registers have no {operation}")
 

@@ -59,7 +59,7 @@ class RegisterInvariants:
         self._epochs: dict[ReplicaId, int] = {}  # the newest that each member has reported
         self._ages: dict[ReplicaId, int] = {}  # the highest that each proposer has sent
         self._gone: dict[tuple[ReplicaId, Key], Ballot] = {}  # the ballot of the erased tombstone
-        self.took_effect: Callable[[bytes], None] = _ignore
+        self.took_effect: Callable[[bytes], None] = lambda value: None
 
     def chain(self, key: Key) -> RegisterChain:
         """The chain of a key."""
@@ -242,7 +242,3 @@ class RegisterInvariants:
                     f"member {id}, {key!r}: it reported {promised}, {accepted}, but its store "
                     f"holds {register.promised}, {register.accepted}",
                 )
-
-
-def _ignore(value: bytes) -> None:
-    pass

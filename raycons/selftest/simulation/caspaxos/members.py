@@ -1,6 +1,6 @@
 """A member of a group of registers, whose every step the invariants check."""
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 from random import Random
@@ -12,36 +12,22 @@ from raycons.consensus.paxos.caspaxos.messages import Key, Listed, Message, Told
 from raycons.consensus.paxos.caspaxos.rounds import ProposerState
 from raycons.consensus.paxos.caspaxos.transition import Change
 from raycons.consensus.quorum import ReplicaId
-from raycons.lab.simulation.environment.network import EndpointId, Network
-from raycons.lab.simulation.processes.member_process import GROUP, EventCounter, MemberProcess
-from raycons.lab.simulation.scenario import Scenario
-from raycons.lab.simulation.world import Violation, World
+from raycons.lab.simulation.processes.member_process import GROUP
+from raycons.lab.simulation.world import Violation
 from raycons.runtime.member.caspaxos.engine import RegisterEngine, bootstrap
 from raycons.runtime.member.caspaxos.register_storage import KnownConfiguration, RegisterStorage
-from raycons.runtime.store.contract import Batch
 from raycons.selftest.simulation.caspaxos.chains import Proposal
 from raycons.selftest.simulation.caspaxos.invariants import RegisterInvariants
 from raycons.selftest.simulation.checks.request_ids import RequestIdChecker
+from raycons.selftest.simulation.group import Group, GroupMember
 
 
-class RegisterProcess(MemberProcess):
+class RegisterProcess(GroupMember):
     """One member's process and disk."""
 
     engine: RegisterEngine | None  # type: ignore[assignment]  # the other protocol's
 
-    def __init__(
-        self,
-        id: ReplicaId,
-        world: World,
-        network: Network,
-        scenario: Scenario,
-        counted: EventCounter,
-        address: EndpointId | None = None,
-    ) -> None:
-        super().__init__(id, world, network, scenario, _unused_machine_factory, counted, address)
-
     def bootstrap(self, configuration: Configuration) -> None:
-        """Make the store of a fresh replica."""
         bootstrap(self.disk, GROUP, self.id, self.nonce, configuration)
         self.disk.sync()
 
@@ -60,30 +46,16 @@ class RegisterProcess(MemberProcess):
 class RegisterMember(RegisterProcess):
     """A member that reports its steps to the invariants."""
 
-    def __init__(
-        self,
-        id: ReplicaId,
-        world: World,
-        network: Network,
-        invariants: RegisterInvariants,
-        scenario: Scenario,
-        counted: EventCounter,
-    ) -> None:
-        super().__init__(id, world, network, scenario, counted)
+    def __init__(self, id: ReplicaId, group: Group, invariants: RegisterInvariants) -> None:
+        super().__init__(id, group)
         self._invariants = invariants
         self._request_ids = RequestIdChecker(id)
         self.sent_by_name: Counter[str] = Counter()  # of messages
         self.rare: Counter[str] = Counter()  # the counters of its earlier incarnations
-        # Copies of the store as earlier incarnations left it, the newest last.
-        self.earlier: deque[tuple[int, Batch]] = deque(maxlen=3)
-        self._known = KnownConfiguration(0, Configuration((), 1))
+        # The newest configuration that it has used; after a crash it may use an older one.
+        self.known = KnownConfiguration(0, Configuration((), 1))
 
     # --- life -------------------------------------------------------------------------------------
-
-    def create(self, configuration: Configuration) -> None:
-        """Make the store of a fresh replica, which connects from now on."""
-        self.bootstrap(configuration)
-        self._network.add(self)
 
     def _open_engine(self, random: Random) -> RegisterEngine:  # type: ignore[override]
         engine = super()._open_engine(random)
@@ -106,13 +78,8 @@ class RegisterMember(RegisterProcess):
         return engine
 
     def crash(self) -> None:
-        """Crash the process; its disk loses what it had not synced."""
-        if not self.running:
-            return
         self.add_counters()
         super().crash()
-        if "impostor" in self._scenario.rates:
-            self.earlier.append((self.greeting.incarnation, self.disk.as_batch()))
 
     def add_counters(self) -> None:
         """Add this incarnation's counters to the total."""
@@ -123,26 +90,6 @@ class RegisterMember(RegisterProcess):
             self.rare["refused rounds"] += proposer.refusals
             self.rare["collected"] += collector.collected
             self.rare["collections given up"] += collector.given_up
-
-    @property
-    def known_configuration(self) -> KnownConfiguration:
-        """The newest configuration that it has used; after a crash it may use an older one."""
-        return self._known
-
-    @property
-    def configuration(self) -> Configuration:
-        """The newest configuration that it has used."""
-        return self._known.configuration
-
-    @property
-    def is_healthy(self) -> bool:
-        """Whether the member is in service and its disk undamaged."""
-        return not (self.destroyed or self.disk.is_corrupt)
-
-    @property
-    def is_leader(self) -> bool:
-        """False: registers have no leader."""
-        return False
 
     # --- what it does -----------------------------------------------------------------------------
 
@@ -218,9 +165,5 @@ class RegisterMember(RegisterProcess):
     def _adopt(self, epoch: int, configuration: Configuration) -> None:
         if epoch:
             self._invariants.on_configuration_adopted(epoch, configuration)
-            if epoch > self._known.epoch:
-                self._known = KnownConfiguration(epoch, configuration)
-
-
-def _unused_machine_factory(state: Any) -> Any:
-    raise AssertionError("a group of registers has no replicated state machine")
+            if epoch > self.known.epoch:
+                self.known = KnownConfiguration(epoch, configuration)

@@ -5,38 +5,34 @@ a new write; then everything is healed, and every client completes another. In t
 tombstones must be gone, whatever disturbed their collection.
 """
 
-from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from raycons.consensus.configuration import Configuration, Peer, Role
+from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.paxos.caspaxos.collection_pacing import COLLECTION_RTTS
 from raycons.consensus.paxos.caspaxos.messages import Key
 from raycons.consensus.quorum import ReplicaId
-from raycons.lab.simulation.environment.network import EndpointId, Network
+from raycons.lab.simulation.environment.network import EndpointId
 from raycons.lab.simulation.processes.clients import ClientProcess, KvClient
-from raycons.lab.simulation.quorums import draw_shape
 from raycons.lab.simulation.scenario import Scenario
-from raycons.lab.simulation.world import Violation, World
-from raycons.runtime.member.caspaxos.register_storage import KnownConfiguration, RegisterStorage
+from raycons.lab.simulation.world import Violation
+from raycons.runtime.member.caspaxos.register_storage import RegisterStorage
 from raycons.runtime.member.caspaxos.tombstones import MAX_BACKOFF
 from raycons.runtime.member.protocol import Action, MembershipChanged, ReserveId
 from raycons.selftest.simulation.caspaxos.history import RegisterHistoryChecker
 from raycons.selftest.simulation.caspaxos.invariants import RegisterInvariants
 from raycons.selftest.simulation.caspaxos.members import RegisterMember, RegisterProcess
 from raycons.selftest.simulation.caspaxos.scenario import draw_register_scenario
+from raycons.selftest.simulation.group import Group
 from raycons.selftest.simulation.nemesis.faults import Nemesis
-from raycons.selftest.simulation.nemesis.impostors import ImpostorInjector
 from raycons.selftest.simulation.nemesis.reconfiguration import ENDPOINT, Reconfigurer
-from raycons.selftest.simulation.phases import RECOVERY_S, PhasedRun
+from raycons.selftest.simulation.phases import RECOVERY_S, GroupRun, prefixed
 
 # The longest time that a collection needs to find leftovers, wait for other collectors, and try
 # again; in multiples of `collect_after_s`, or of the duration of a collection if that is longer.
 COLLECTION_STEPS = 4 * MAX_BACKOFF
 SLOW_RTT_S = 1.0  # a member may have scheduled its next attempt while its links were clogged
-CONCURRENT_RESERVATION_SHARE = (
-    0.3  # the share of reservations that two reconfigurers make at the same time
-)
+CONCURRENT_RESERVATION_SHARE = 0.3  # of the reservations, those that two reconfigurers make at once
 
 
 class RegisterReconfigurer(Reconfigurer[RegisterMember]):
@@ -44,17 +40,10 @@ class RegisterReconfigurer(Reconfigurer[RegisterMember]):
 
     order_timeout_s = 4.0  # a change copies every register to the new voters
 
-    def __init__(
-        self,
-        world: World,
-        network: Network,
-        scenario: Scenario,
-        members: dict[ReplicaId, RegisterMember],
-        build: Callable[[ReplicaId], RegisterMember],
-    ) -> None:
-        super().__init__(world, network, scenario, members, build)
+    def __init__(self, group: Group, build: Callable[[ReplicaId], RegisterMember]) -> None:
+        super().__init__(group, build)
         # In production, a disconnected reconfigurer may be replaced while it still runs.
-        self._double = ClientProcess(ENDPOINT - 1, world, network, scenario, members)
+        self._double = ClientProcess(ENDPOINT - 1, *group.for_clients)
         self._ids: set[ReplicaId] = set()  # that either reconfigurer has reserved
 
     def start(self) -> None:
@@ -63,7 +52,7 @@ class RegisterReconfigurer(Reconfigurer[RegisterMember]):
         self._double.start()
 
     def _send_request(self, action: Action, based_on: int, then: Callable[[Any], None]) -> None:
-        begins = self.running and not (self._busy or self._resting)
+        begins = self.running and not (self.busy or self._resting)
         if (
             begins
             and isinstance(action, ReserveId)
@@ -86,10 +75,7 @@ class RegisterReconfigurer(Reconfigurer[RegisterMember]):
 
     def latest_configuration(self) -> tuple[int, Configuration]:
         """The epoch of the newest configuration that any member has used, and the configuration."""
-        known = max(
-            (member.known_configuration for member in self._members.values()),
-            key=lambda at: at.epoch,
-        )
+        known = max((member.known for member in self._members.values()), key=lambda at: at.epoch)
         return known.epoch, known.configuration
 
     def _may_change(self, index: int, configuration: Configuration) -> bool:
@@ -100,98 +86,32 @@ class RegisterReconfigurer(Reconfigurer[RegisterMember]):
 
     def _is_still_member(self, id: ReplicaId) -> bool:
         return any(
-            id in other.configuration.ids
+            id in other.known.configuration.ids
             for other in self._members.values()
             if other.running and other.id != id
         )
 
-    def transfer(self) -> None:
-        """Do nothing: registers have no leader."""
 
-    def lose_synced_writes(self) -> None:
-        """Do nothing: the group could not notice that an acceptor has forgotten something."""
-
-
-class RegisterRun(PhasedRun):
+class RegisterRun(GroupRun[RegisterMember]):
     """Everything in one seed. `scenario`, if given, replaces the one that the seed draws."""
 
     def __init__(self, seed: int, scenario: Scenario | None = None) -> None:
-        self.world = World(seed)
-        self.scenario = scenario or draw_register_scenario(seed)
-        self.network = Network(
-            self.world, self.world.random("network"), self.scenario.weather, self.scenario.rtt_s
-        )
+        super().__init__(seed, scenario or draw_register_scenario(seed))
         self.invariants = RegisterInvariants(self.scenario.key_value.max_value_bytes)
         self.history = RegisterHistoryChecker(self.invariants)
-        self.members: dict[ReplicaId, RegisterMember] = {}
-        self.events: Counter[str] = Counter()
         self._create_founders()
         self.callers = [
-            KvClient(
-                -number,
-                self.world,
-                self.network,
-                self.scenario,
-                self.members,
-                self.history,
-                self.history.floor,
-            )
+            KvClient(-number, *self.group.for_clients, self.history, self.history.floor)
             for number in range(1, self.scenario.clients + 1)
         ]
-        self.operator = RegisterReconfigurer(
-            self.world, self.network, self.scenario, self.members, self._build_joiner
-        )
-        self.impostors = ImpostorInjector(self.world, self.network, self._make_impostor)
-        self.nemesis = Nemesis(
-            self.world,
-            self.network,
-            self.scenario,
-            self.members,
-            self.callers,
-            self.operator,
-            self.impostors,
-        )
+        self.operator = RegisterReconfigurer(self.group, self._build_joiner)
+        self.nemesis = Nemesis(self.group, self.callers, self.operator, self._make_impostor)
 
-    # --- building ---------------------------------------------------------------------------------
-
-    def _create_founders(self) -> None:
-        """Create the first members, which all know each other."""
-        voters, size = self.scenario.voters, self.scenario.voters + self.scenario.learners
-        for id in range(1, size + 1):
-            self._build(id)
-        peers = tuple(
-            Peer(
-                member.id,
-                member.nonce,
-                Role.VOTER if member.id <= voters else Role.LEARNER,
-                host=f"host-{member.id}",
-            )
-            for member in self.members.values()
-        )
-        shape = draw_shape(self.world.random("quorums"), self.scenario.quorums, voters)
-        for member in self.members.values():
-            member.create(Configuration(peers, next_id=size + 1, shape=shape))
-
-    def _build_joiner(self, id: ReplicaId) -> RegisterMember:
-        """Create the store of a replica with a reserved id; it learns the configuration later."""
-        member = self._build(id)
-        member.create(Configuration((), 1))
-        return member
-
-    def _build(self, id: ReplicaId) -> RegisterMember:
-        member = RegisterMember(
-            id, self.world, self.network, self.invariants, self.scenario, self._count_event
-        )
-        self.members[id] = member
-        return member
+    def _build(self, id: ReplicaId, duty: Duty) -> RegisterMember:
+        return RegisterMember(id, self.group, self.invariants)
 
     def _make_impostor(self, id: ReplicaId, address: EndpointId) -> RegisterProcess:
-        return RegisterProcess(id, self.world, self.network, self.scenario, _ignore_event, address)
-
-    def _count_event(self, name: str, fields: dict[str, Any]) -> None:
-        self.events[name] += 1
-
-    # --- running ----------------------------------------------------------------------------------
+        return RegisterProcess(id, self.group, address=address)
 
     def _recover(self) -> None:
         super()._recover()
@@ -220,9 +140,7 @@ class RegisterRun(PhasedRun):
 
     def _configurations(self) -> list[Configuration]:
         """All configurations that a member may use. A change can outlive its order."""
-        known: list[KnownConfiguration] = [
-            member.known_configuration for member in self.members.values() if not member.destroyed
-        ]
+        known = [member.known for member in self.members.values() if not member.destroyed]
         engines = [member.engine for member in self.members.values() if member.engine is not None]
         pending = [each for engine in engines for each in engine.config_manager.pending]
         return [one.configuration for one in known if one.epoch] + pending
@@ -235,26 +153,13 @@ class RegisterRun(PhasedRun):
             if member.engine is not None
         )
 
-    # --- the end ----------------------------------------------------------------------------------
-
-    def _fingerprint(self, coverage: dict[str, int]) -> tuple[int, ...]:
-        return tuple(coverage.values())
-
     def _coverage(self) -> dict[str, int]:
-        counts = Counter(self.events)
-        counts.update({f"fault {kind}": count for kind, count in self.nemesis.counts.items()})
-        counts.update({f"order {name}": count for name, count in self.operator.counts.items()})
-        counts.update({f"impostor {kind}": n for kind, n in self.impostors.counts.items()})
-        counts.update({f"result {name}": count for name, count in self.history.outcomes.items()})
+        counts = self._common_coverage(self.history.outcomes)
         for member in self.members.values():
             member.add_counters()
-            counts.update({f"sent {kind}": n for kind, n in member.sent_by_name.items()})
+            counts.update(prefixed("sent", member.sent_by_name))
             counts.update(member.rare)
         counts["chosen"] = self.invariants.chosen
         counts["erased"] = self.invariants.erased
         counts["messages"] = self.network.delivered
         return dict(counts)
-
-
-def _ignore_event(name: str, fields: dict[str, Any]) -> None:
-    """Coverage counts members only, not impostors."""

@@ -8,6 +8,8 @@ from raycons.config import RegisterSettings
 from raycons.lab.simulation.processes.read_levels import draw_levels
 from raycons.lab.simulation.quorums import KINDS
 from raycons.lab.simulation.scenario import (
+    DEGRADATIONS,
+    FAULTS,
     Scenario,
     draw,
     draw_rtt,
@@ -16,6 +18,7 @@ from raycons.lab.simulation.scenario import (
     with_limits,
 )
 from raycons.lab.simulation.world import World
+from raycons.selftest.simulation.nemesis.partitions import SHAPES
 
 # Registers have no leader, so there are no transfers. Disks do not lose what they reported as
 # durable: there is no leader that would notice an acceptor's forgotten promises.
@@ -27,6 +30,45 @@ OPERATION_WEIGHTS: dict[str, float] = {
     "append": 0.15,
     "delete": 0.15,
 }
+# Events that only seeds with low limits in bytes count.
+BACKPRESSURE_EVENTS = (
+    "sent TooLarge",
+    "value window full",
+    "acceptor requests deferred",
+    "reads queued",
+    "reads cut",
+    "reads restarted",
+)
+# What must have happened in a campaign.
+EXPECTED_EVENTS: tuple[str, ...] = (
+    *(f"fault {kind}" for kind in FAULTS | DEGRADATIONS if kind not in EXCLUDED_FAULTS),
+    *(f"fault partition {shape}" for shape in SHAPES),
+    "short rounds",
+    "quick reads",
+    "refused rounds",
+    "collected",
+    "collections given up",
+    "erased",
+    "configuration",
+    "sent Elsewhere",
+    "sent Inherit",
+    "sent Outdated",
+    *BACKPRESSURE_EVENTS,
+    "order AddLearner done",
+    "order RemoveReplica done",
+    "order disks lost",
+    "order records rotten",
+    "impostor copy",
+    "impostor stranger",
+    "peer-refused",
+    "StoreCorrupt",
+    "StoreError",
+    "StoreFull",
+    "result Overloaded",
+    "result OutcomeUnknown",
+    "result SessionExpired",
+    "result Unavailable",
+)
 
 
 def draw_register_scenario(seed: int) -> Scenario:

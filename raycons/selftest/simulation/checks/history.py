@@ -7,24 +7,52 @@ earlier place.
 """
 
 from collections import Counter
+from collections.abc import Callable
+from typing import Any
 
 from raycons import errors
 from raycons.lab.simulation.world import Violation
 from raycons.runtime.client.requests.core import StaleResult
-from raycons.runtime.state_machines.contract import Command
+from raycons.runtime.state_machines.contract import Command, Machine, Notify
 from raycons.runtime.state_machines.kv.commands import Range, RangeDone
 from raycons.runtime.state_machines.kv.coordination import DeletedCount
 from raycons.runtime.state_machines.kv.formats import AnyOperation
-from raycons.selftest.simulation.checks.contract import ProtocolInvariants
+from raycons.selftest.simulation.checks.common import ProtocolInvariants
 from raycons.selftest.simulation.checks.oracle import Oracle, operation_token
 
 SESSIONS, KEY_VALUE = "sessions", "key-value"  # the state machines that are observed
+
+CommandObserver = Callable[[str, Command, bytes], None]  # takes the machine's name, and the answer
+
+
+def observe_commands(machine: Machine, place: str, observer: CommandObserver) -> None:
+    """Report every command that `machine` executes to `observer`."""
+    apply = machine.apply
+
+    def apply_and_tell(command: Command, tell: Notify | None = None) -> bytes:
+        told: list[bytes] = []
+
+        def early(answer: bytes) -> None:
+            told.append(answer)
+            if tell is not None:
+                tell(answer)
+
+        answer = apply(command, early)
+        if told not in ([], [answer]):
+            raise Violation(
+                "one answer",
+                f"{place}, entry {command.index}: the early answer {told} is not {answer!r}",
+            )
+        observer(place, command, answer)
+        return answer
+
+    machine.apply = apply_and_tell  # type: ignore[method-assign]
 
 
 class HistoryChecker:
     """Checks all clients' operations of one run, and observes all state machines."""
 
-    def __init__(self, invariants: ProtocolInvariants, oracle: Oracle) -> None:
+    def __init__(self, invariants: ProtocolInvariants[Any], oracle: Oracle) -> None:
         self.oracle = oracle
         self.outcomes: Counter[str] = Counter()
         self.floor = 0  # the highest revision that a client has been told

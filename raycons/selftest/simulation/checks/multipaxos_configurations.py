@@ -2,11 +2,10 @@
 
 from typing import NamedTuple
 
-from raycons.consensus.configuration import Configuration
+from raycons.consensus.configuration import Configuration, decode_configuration
 from raycons.consensus.contract import Entry, EntryId, EntryKind
 from raycons.consensus.quorum import Index
 from raycons.lab.simulation.quorums import check_quorum_intersection
-from raycons.selftest.simulation.checks.raft_disk_mirror import decode_configuration
 
 
 class ActiveConfiguration(NamedTuple):

@@ -5,11 +5,11 @@ Like `raft_disk_mirror`, but for slots: it follows the replica's `PersistAccepte
 durable.
 """
 
-from collections import deque
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 from typing import NamedTuple
 
-from raycons.consensus.configuration import Configuration
+from raycons.consensus.configuration import Configuration, decode_configuration
 from raycons.consensus.contract import (
     Entry,
     EntryId,
@@ -21,7 +21,7 @@ from raycons.consensus.contract import (
 )
 from raycons.consensus.paxos.multipaxos.ballots import DECIDED
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.selftest.simulation.checks.raft_disk_mirror import decode_configuration
+from raycons.selftest.simulation.checks.common import DiskMirror, UnsyncedWrite
 
 Ballot = Term
 
@@ -36,49 +36,33 @@ class Acceptance(NamedTuple):
 DurableCallback = Callable[[ReplicaId, Index, Acceptance], None]
 
 
-class UnsyncedWrite:
-    """A write that the disk may still lose."""
+@dataclass(slots=True)
+class PaxosWrite(UnsyncedWrite):
+    """A write of slots, a promise or a snapshot."""
 
-    __slots__ = ("accepted", "base", "number", "position", "promised")
-
-    def __init__(
-        self, number: int, accepted: list[Acceptance], promised: Ballot, base: Index
-    ) -> None:
-        self.number = number  # the replica's number of the write
-        self.accepted = accepted
-        self.promised = promised  # 0: unchanged
-        self.base = base  # of a snapshot; 0: none
-        self.position = 0  # how many batches the disk had written with this one; 0: none yet
+    accepted: list[Acceptance]
+    promised: Ballot  # 0: unchanged
+    base: Index  # of a snapshot; 0: none
 
 
-class MultiPaxosDiskMirror:
+class MultiPaxosDiskMirror(DiskMirror[PaxosWrite]):
     """The slots and the promise of one replica: as written, and as far as they are durable."""
 
     def __init__(
         self, id: ReplicaId, configuration: Configuration, durable: DurableCallback
     ) -> None:
-        self.id = id
-        self.base = EntryId(0, 0)
-        self.configurations: list[tuple[Index, Configuration]] = [(0, configuration)]
+        super().__init__(id, configuration)
         # accepted as written, but not applied: a later leader may get them chosen
         self.proposed: dict[Index, Configuration] = {}
         self.promised: Ballot = 0  # as written
         self.durable_promised: Ballot = 0
         self.slots: dict[Index, Acceptance] = {}  # the durable ones
-        self.earlier: dict[
-            Index, list[Acceptance]
-        ] = {}  # all values that were ever durable, by ballot
+        self.earlier: dict[Index, list[Acceptance]] = {}  # all that were ever durable, by ballot
         self.known: Index = 0  # up to this slot, its disk holds all chosen values
         self.vouched_for: Index = 0  # the highest such slot that it has reported to others
         self.lost = False  # whether the disk has lost what it reported as durable
         self.forgotten: set[Acceptance] = set()  # what it has lost of `earlier`
         self._durable = durable
-        self._writes: deque[UnsyncedWrite] = deque()
-
-    @property
-    def configuration(self) -> Configuration:
-        """The latest configuration that the replica has applied."""
-        return self.configurations[-1][1]
 
     @property
     def logged_configurations(self) -> list[tuple[Index, Configuration]]:
@@ -133,7 +117,7 @@ class MultiPaxosDiskMirror:
         accepted = [Acceptance(proposal.ballot, proposal.entry.id) for proposal in write.accepted]
         for proposal in write.accepted:
             self._note_proposed(proposal.entry)
-        self._writes.append(UnsyncedWrite(write.number, accepted, promised, 0))
+        self._writes.append(PaxosWrite(write.number, accepted, promised, 0))
 
     def _note_proposed(self, entry: Entry) -> None:
         if entry.kind == EntryKind.CONFIGURATION and entry.index > self.configurations[-1][0]:
@@ -154,7 +138,7 @@ class MultiPaxosDiskMirror:
             *write.meta.upcoming,
         ]
         self._forget_proposed(self.base.index)
-        self._writes.append(UnsyncedWrite(write.number, [], self.promised, self.base.index))
+        self._writes.append(PaxosWrite(write.number, [], self.promised, self.base.index))
 
     def on_applied(self, index: Index, configuration: Configuration | None) -> None:
         """The replica applies an entry, which may be a configuration."""
@@ -175,14 +159,6 @@ class MultiPaxosDiskMirror:
             for slot in [slot for slot in kept if slot <= index]:
                 del kept[slot]
         self.known = max(self.known, index)
-
-    def on_write_submitted(self, number: int, batches: int) -> None:
-        """The replica's writes up to `number` are in the disk's first `batches` batches."""
-        for write in reversed(self._writes):
-            if write.position:
-                return
-            if write.number <= number:
-                write.position = batches
 
     def on_synced(self, batches: int) -> None:
         """The disk has synced its first `batches` batches."""

@@ -13,6 +13,7 @@
     acknowledged-is-durable  what a replica acknowledges is on its disk
     executed-in-order        slots are applied in order, without gaps, at equal replicated times
     lease-exclusivity        no lease is valid once a later ballot has a leader
+    quorum-read              a read sees everything that was known to be chosen when it began
     recovery                 a restart finds everything that was durable
     monotony                 the ballot, the commit index and replicated time never fall
     configuration            a leader proposes a change only when the last one is in force; only
@@ -33,7 +34,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from raycons.consensus.configuration import Configuration, Duty
+from raycons.consensus.configuration import Configuration, Duty, decode_configuration
 from raycons.consensus.contract import (
     Apply,
     Effect,
@@ -58,25 +59,38 @@ from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.lab.simulation.quorums import is_phase1_quorum, is_phase2_quorum
 from raycons.lab.simulation.world import Violation
-from raycons.selftest.simulation.checks.agreement import ReplicaAgreement
+from raycons.selftest.simulation.checks.common import LocalStateChecker, ProtocolInvariants
 from raycons.selftest.simulation.checks.multipaxos_configurations import ConfigurationHistory
 from raycons.selftest.simulation.checks.multipaxos_disk_mirror import (
     Acceptance,
     Ballot,
     MultiPaxosDiskMirror,
 )
-from raycons.selftest.simulation.checks.multipaxos_local_state import MultiPaxosLocalStateChecker
-from raycons.selftest.simulation.checks.raft_disk_mirror import decode_configuration
 
 
-class MultiPaxosInvariants(ReplicaAgreement):
+class MultiPaxosLocalStateChecker(LocalStateChecker):
+    """It checks no message: wrong conclusions show in what replicas write and apply."""
+
+    _read_invariant, _committed = "quorum-read", "chosen"
+
+    def check_local_state(self, replica: MultiPaxosReplica, mirror: MultiPaxosDiskMirror) -> None:
+        if replica.durable_number > replica.outbox.write_number:
+            raise Violation("own-disk", f"replica {replica.id} counts a write that it never made")
+
+    def _on_elected(self, replica: MultiPaxosReplica, term: Ballot) -> None:
+        if (other := self._lease_holder_before(term)) is not None:
+            raise Violation(
+                "lease-exclusivity",
+                f"replica {replica.id} leads {ballot_text(term)}, while leader {other.id} of "
+                f"{ballot_text(other.term)} holds a lease",
+            )
+
+
+class MultiPaxosInvariants(ProtocolInvariants[MultiPaxosDiskMirror]):
     """The global view of all disks, all proposals and all chosen values."""
 
     def __init__(self) -> None:
-        super().__init__()
-        self.local_checker = MultiPaxosLocalStateChecker()
-        self.committed_index: Index = 0  # the highest slot that a replica knows to be chosen
-        self._mirrors: dict[ReplicaId, MultiPaxosDiskMirror] = {}
+        super().__init__(MultiPaxosLocalStateChecker())
         self._entries: dict[EntryId, Entry] = {}  # by id
         self._proposed: dict[tuple[Index, Ballot], EntryId] = {}
         self._holders: dict[tuple[Index, Ballot], set[ReplicaId]] = {}
@@ -86,17 +100,7 @@ class MultiPaxosInvariants(ReplicaAgreement):
         self._campaigns: dict[Ballot, int] = {}  # the incarnation that uses each
         self._duties: dict[ReplicaId, Duty] = {}
         self._lives: Counter[ReplicaId] = Counter()
-        self._last_led: Ballot = 0
         self._times: list[int] = [0]  # replicated time of each applied slot
-        self._snapshots: dict[int, Index] = {}  # the last slot of each sent snapshot
-        self._ballots: dict[ReplicaId, Ballot] = {}
-        self._commit: dict[ReplicaId, Index] = {}
-        self._applied: dict[ReplicaId, Index] = {}
-
-    @property
-    def committed_configuration(self) -> Configuration:
-        """The newest chosen configuration."""
-        return self._eras.newest
 
     @property
     def void_entries(self) -> list[Entry]:
@@ -105,17 +109,12 @@ class MultiPaxosInvariants(ReplicaAgreement):
 
     # --- lives of replicas ------------------------------------------------------------------------
 
-    def on_store_created(self, id: ReplicaId, configuration: Configuration) -> MultiPaxosDiskMirror:
-        """A store was created; returns its mirror, which the caller keeps up to date."""
-        if id in self._mirrors:
-            raise Violation("identity", f"a new replica is given id {id}, which was used before")
-        self._mirrors[id] = MultiPaxosDiskMirror(id, configuration, self._on_durable)
+    def _create_mirror(self, id: ReplicaId, configuration: Configuration) -> MultiPaxosDiskMirror:
         if configuration.peers:
             self._eras = ConfigurationHistory(configuration)
-        return self._mirrors[id]
+        return MultiPaxosDiskMirror(id, configuration, self._on_durable)
 
     def on_started(self, replica: MultiPaxosReplica) -> None:
-        """The process of `replica` has started and read its disk."""
         mirror, log = self._mirrors[replica.id], replica.log
         self._duties[replica.id] = replica.duty
         self._lives[replica.id] += 1
@@ -141,7 +140,7 @@ class MultiPaxosInvariants(ReplicaAgreement):
         mirror.on_recovered(base, held.values(), configurations, replica.term)
         self._check_recovered_state(replica, mirror)
         self._check_eras(replica)
-        self._ballots[replica.id] = replica.term
+        self._terms[replica.id] = replica.term
         self._commit[replica.id] = self._applied[replica.id] = replica.commit
 
     def _check_recovered_state(
@@ -166,10 +165,6 @@ class MultiPaxosInvariants(ReplicaAgreement):
     def check_effects(
         self, replica: MultiPaxosReplica, effects: Sequence[Effect], now: float
     ) -> None:
-        """The replica returned these effects, which are not carried out yet.
-
-        `now` is the time on the replica's own clock.
-        """
         mirror = self._mirrors[replica.id]
         leader = replica.leadership
         if leader is not None and replica.term < self._last_led and leader.reads.lease_holds(now):
@@ -189,16 +184,16 @@ class MultiPaxosInvariants(ReplicaAgreement):
                 self._on_snapshot_installed(replica, mirror, effect)
             elif isinstance(effect, RoleChanged):
                 self._role_changed(replica, effect)
-        if replica.term < self._ballots[replica.id] or replica.commit < self._commit[replica.id]:
+        if replica.term < self._terms[replica.id] or replica.commit < self._commit[replica.id]:
             raise Violation(
                 "monotony",
-                f"replica {replica.id} falls from {ballot_text(self._ballots[replica.id])}, commit "
+                f"replica {replica.id} falls from {ballot_text(self._terms[replica.id])}, commit "
                 f"{self._commit[replica.id]} to {ballot_text(replica.term)}, "
                 f"commit {replica.commit}",
             )
         if replica.commit > self._commit[replica.id]:
             self._check_eras(replica)
-        self._ballots[replica.id], self._commit[replica.id] = replica.term, replica.commit
+        self._terms[replica.id], self._commit[replica.id] = replica.term, replica.commit
 
     def _check_eras(self, replica: MultiPaxosReplica) -> None:
         known, expected = [era.slot for era in replica.eras], self._eras.known_at(replica.commit)
@@ -354,6 +349,7 @@ class MultiPaxosInvariants(ReplicaAgreement):
             raise Violation("chosen-once", f"{held.entry} is chosen after {known}")
         self._chosen[slot], self._chosen_in[slot] = held.entry, held.ballot
         self._eras.on_chosen(self._entries[held.entry])
+        self.committed_configuration = self._eras.newest
 
     def _check_change(
         self, replica: MultiPaxosReplica, mirror: MultiPaxosDiskMirror, slot: Index
@@ -382,13 +378,11 @@ class MultiPaxosInvariants(ReplicaAgreement):
             self._last_led = max(self._last_led, effect.term)
 
     def last_change(self, replica: MultiPaxosReplica) -> Index:
-        """The slot of the last change of the configuration that the replica has proposed."""
         return 0 if replica.leadership is None else replica.leadership.changes.slot
 
     # --- messages ---------------------------------------------------------------------------------
 
     def on_sent(self, id: ReplicaId, to: ReplicaId, message: Any) -> None:
-        """A replica sends a message: what it acknowledges must be on its disk."""
         kind = type(message)
         mirror = self._mirrors[id]
         if kind is Accept:

@@ -55,8 +55,8 @@ from raycons.runtime.state_machines.kv.formats import (
 )
 from raycons.runtime.state_machines.kv.settings import too_large_failure
 
-_operations = msgspec.msgpack.Decoder(AnyOperations)
-_results = msgspec.msgpack.Decoder(AnyResults)
+decode_operations = msgspec.msgpack.Decoder(AnyOperations).decode
+_decode_results = msgspec.msgpack.Decoder(AnyResults).decode
 
 
 class LinearizationPoint(NamedTuple):
@@ -72,9 +72,6 @@ class Oracle:
 
     The keys of `effects` are the operations' tokens: the unique values that they write or append.
     """
-
-    _decode_operations: Callable[[bytes], tuple[Any, ...]] = _operations.decode
-    _decode_results: Callable[[bytes], tuple[Any, ...]] = _results.decode
 
     def __init__(self, max_value_bytes: int) -> None:
         self._max_value_bytes = max_value_bytes
@@ -98,7 +95,7 @@ class Oracle:
         before.
         """
         index, self._time_us = command.index, command.time_us
-        operations = self._decode_operations(command.data)
+        operations = decode_operations(command.data)
         # No client sees the effects of housekeeping, but it may share an entry with expiries.
         visible = [not isinstance(each, Compact | Sweep | ApplyDeferred) for each in operations]
         if not any(visible):
@@ -118,7 +115,7 @@ class Oracle:
                     f"{unique!r} took effect in entry {earlier.entry} and again in {index}",
                 )
             self.effects[unique] = LinearizationPoint(index, self.revision, result)
-        results = compress(self._decode_results(answer), visible)
+        results = compress(_decode_results(answer), visible)
         got = tuple(map(self.with_expected_count, results, expected, strict=False))
         if got != tuple(expected):
             raise Violation(
@@ -163,7 +160,8 @@ class Oracle:
                 self._put(longer)
                 return PutDone(self.revision)
             case Delete():
-                return self._delete(operation)
+                deleted = self._delete_keys(self._keys(operation.key, operation.end))
+                return DeleteDone(self.revision, deleted)
             case CompareAndSwap():
                 pair = self._present.get(operation.key)
                 current = None if pair is None else pair.value
@@ -241,18 +239,16 @@ class Oracle:
         version = 1 if before is None else before.version + 1
         self._set(put.key, KeyValue(put.key, put.value, created, self.revision, version))
 
-    def _delete(self, delete: Delete) -> DeleteDone:
-        keys = self._keys(delete.key, delete.end)
+    def _delete_keys(self, keys: list[bytes]) -> int:
+        """Delete the keys at one revision; returns their number."""
         self.revision += bool(keys)
         self._remove(keys)
-        return DeleteDone(self.revision, len(keys))
+        return len(keys)
 
     def _expire_keys(self) -> bool:
-        """Delete the expired keys at one revision; returns whether there were any."""
+        """Delete the expired keys; returns whether there were any."""
         keys = [key for key, (end_us, _) in self._expiries.items() if end_us < self._time_us]
-        self.revision += bool(keys)
-        self._remove(keys)
-        return bool(keys)
+        return self._delete_keys(keys) > 0
 
     def _remove(self, keys: list[bytes]) -> None:
         for key in keys:
@@ -317,8 +313,6 @@ def operation_token(operation: AnyOperation) -> bytes | None:
         case Txn():
             written = [step.value for step in operation.then if isinstance(step, Put | Append)]
             return written[0] if written else None
-        case Range() | Delete():
-            return None
         case PutAttached(put):
             return put.value
         case FencedWrite(_, inner) | DeferredWrite(inner):

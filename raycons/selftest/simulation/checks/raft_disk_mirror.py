@@ -4,12 +4,9 @@ A mirror follows the replica's `Persist` and `InstallSnapshot` effects, and know
 disk has synced. It computes everything itself, and trusts no other statement of the replica.
 """
 
-from collections import deque
-from collections.abc import Collection
+from dataclasses import dataclass
 
-import msgspec
-
-from raycons.consensus.configuration import Configuration
+from raycons.consensus.configuration import Configuration, decode_configuration
 from raycons.consensus.contract import (
     Entry,
     EntryId,
@@ -20,12 +17,8 @@ from raycons.consensus.contract import (
     Term,
 )
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.consensus.raft.log import Log
 from raycons.lab.simulation.world import Violation
-
-READ_BYTES = 1 << 20
-
-decode_configuration = msgspec.msgpack.Decoder(Configuration).decode
+from raycons.selftest.simulation.checks.common import DiskMirror, UnsyncedWrite
 
 
 def _quorums_overlap(old: Configuration, new: Configuration) -> bool:
@@ -40,31 +33,24 @@ def _quorums_overlap(old: Configuration, new: Configuration) -> bool:
     return not old.outgoing and new.outgoing == old.voters
 
 
-class UnsyncedWrite:
-    """A write that the disk may still lose."""
+@dataclass(slots=True)
+class RaftWrite(UnsyncedWrite):
+    """A write of entries, a hard state or a snapshot."""
 
-    __slots__ = ("hard_state", "last", "number", "position")
-
-    def __init__(self, number: int, last: EntryId, hard_state: HardState | None) -> None:
-        self.number = number  # the replica's number of the write
-        self.last = last  # the log's last entry after it; later writes may lower it
-        self.hard_state = hard_state
-        self.position = 0  # how many batches the disk had written with this one; 0: none yet
+    last: EntryId  # the log's last entry after it; later writes may lower it
+    hard_state: HardState | None
 
 
-class RaftDiskMirror:
+class RaftDiskMirror(DiskMirror[RaftWrite]):
     """The log and hard state of one replica: as written, and as far as they are durable."""
 
     def __init__(self, id: ReplicaId, configuration: Configuration) -> None:
-        self.id = id
-        self.base = EntryId(0, 0)
+        super().__init__(id, configuration)
         self.terms: list[Term] = []  # of the entries after `base`
-        self.configurations: list[tuple[Index, Configuration]] = [(0, configuration)]
         self.hard_state = HardState()  # as written
         self.durable_hard_state = HardState()
         # The last entry that survives a crash. Until a snapshot is synced, it is in the old log.
         self.reported_durable = EntryId(0, 0)
-        self._writes: deque[UnsyncedWrite] = deque()
 
     @property
     def last_index(self) -> Index:
@@ -76,11 +62,6 @@ class RaftDiskMirror:
         """Index and term of the last entry, or of the base if there is none after it."""
         terms = self.terms
         return (self.base.index + len(terms), terms[-1]) if terms else self.base
-
-    @property
-    def configuration(self) -> Configuration:
-        """The latest in the log, committed or not."""
-        return self.configurations[-1][1]
 
     @property
     def logged_configurations(self) -> list[tuple[Index, Configuration]]:
@@ -118,7 +99,7 @@ class RaftDiskMirror:
         for entry in write.entries:
             self.append(entry)
         self._update_hard_state(write.hard_state)
-        self._writes.append(UnsyncedWrite(write.number, EntryId(*self.last), write.hard_state))
+        self._writes.append(RaftWrite(write.number, EntryId(*self.last), write.hard_state))
 
     def _update_hard_state(self, new: HardState | None) -> None:
         """Check that a written vote does not change within its term."""
@@ -169,7 +150,7 @@ class RaftDiskMirror:
         self.configurations = [(write.meta.configuration_index, write.meta.configuration)]
         self._vouch_only_through(base)
         self._update_hard_state(write.hard_state)
-        self._writes.append(UnsyncedWrite(write.number, base, write.hard_state))
+        self._writes.append(RaftWrite(write.number, base, write.hard_state))
 
     def on_compacted(self, base: EntryId) -> None:
         """The log was compacted up to `base`."""
@@ -177,14 +158,6 @@ class RaftDiskMirror:
         self.base = base
         while len(self.configurations) > 1 and self.configurations[1][0] <= base.index:
             del self.configurations[0]
-
-    def on_write_submitted(self, number: int, batches: int) -> None:
-        """The replica's writes up to `number` are in the disk's first `batches` batches."""
-        for write in reversed(self._writes):
-            if write.position:
-                return
-            if write.number <= number:
-                write.position = batches
 
     def on_synced(self, batches: int) -> None:
         """The disk has synced its first `batches` batches."""
@@ -227,24 +200,3 @@ class RaftDiskMirror:
         self.hard_state = self.durable_hard_state = hard_state
         self.reported_durable = EntryId(*self.last)
         self._writes.clear()
-
-
-def is_quorum(configuration: Configuration, members: Collection[ReplicaId]) -> bool:
-    """Whether `members` include a majority of the voters, and one of the outgoing voters.
-
-    Counted without the shipped code.
-    """
-    present = set(members)
-    return all(
-        2 * len(half & present) > len(half)
-        for half in (configuration.voters, configuration.outgoing)
-        if half
-    )
-
-
-def all_entries(log: Log) -> list[Entry]:
-    """All entries of a log."""
-    entries: list[Entry] = []
-    while (first := log.base.index + len(entries) + 1) <= log.last_index:
-        entries += log.slice(first, log.last_index, READ_BYTES)
-    return entries

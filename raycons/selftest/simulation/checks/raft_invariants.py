@@ -29,7 +29,7 @@ replicas wrote. So they find a wrong count in the tested code at once, before it
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from raycons.consensus.configuration import Configuration
+from raycons.consensus.configuration import Configuration, decode_configuration
 from raycons.consensus.contract import (
     Apply,
     Effect,
@@ -46,54 +46,38 @@ from raycons.consensus.messages import SnapshotChunk, SnapshotReply
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.raft.messages import Appended, VoteReply
 from raycons.consensus.raft.replica import RaftReplica
+from raycons.lab.simulation.quorums import is_phase2_quorum
 from raycons.lab.simulation.world import Violation
-from raycons.selftest.simulation.checks.agreement import ReplicaAgreement
-from raycons.selftest.simulation.checks.raft_disk_mirror import (
-    RaftDiskMirror,
-    all_entries,
-    decode_configuration,
-    is_quorum,
-)
-from raycons.selftest.simulation.checks.raft_local_state import LocalStateChecker
+from raycons.selftest.simulation.checks.common import ProtocolInvariants
+from raycons.selftest.simulation.checks.raft_disk_mirror import RaftDiskMirror
+from raycons.selftest.simulation.checks.raft_local_state import RaftLocalStateChecker
+
+READ_BYTES = 1 << 20
 
 
-class RaftInvariants(ReplicaAgreement):
+class RaftInvariants(ProtocolInvariants[RaftDiskMirror]):
     """The global view of all logs, all votes and all committed entries."""
 
     def __init__(self) -> None:
-        super().__init__()
-        self.local_checker = LocalStateChecker()
-        self._mirrors: dict[ReplicaId, RaftDiskMirror] = {}
+        super().__init__(RaftLocalStateChecker())
         self._known: dict[EntryId, tuple[Term, Entry]] = {}  # id -> predecessor's term, content
         self._committed: list[EntryId] = [EntryId(0, 0)]  # by index
-        self.committed_index: Index = 0  # the highest index that is known to be committed
         self._commits: list[tuple[Index, Term]] = []  # up to where each term's leader committed
-        self.committed_configuration = Configuration((), 1)
         self._time_us = 0  # the replicated time of the last committed entry
         self._leaders: dict[Term, ReplicaId] = {}
-        self._last_led: Term = 0
         self._campaigned: set[Term] = {0}  # terms that had a candidate
         self._votes: dict[tuple[ReplicaId, Term], ReplicaId] = {}
-        self._snapshots: dict[int, Index] = {}  # the last entry of each sent snapshot
-        self._terms: dict[ReplicaId, Term] = {}
-        self._commit: dict[ReplicaId, Index] = {}
-        self._applied: dict[ReplicaId, Index] = {}
 
     # --- lives of replicas ------------------------------------------------------------------------
 
-    def on_store_created(self, id: ReplicaId, configuration: Configuration) -> RaftDiskMirror:
-        """A store was created; returns its mirror, which the caller keeps up to date."""
-        if id in self._mirrors:
-            raise Violation("identity", f"a new replica is given id {id}, which was used before")
-        self._mirrors[id] = RaftDiskMirror(id, configuration)
-        if configuration.peers:
-            self.committed_configuration = configuration
-        return self._mirrors[id]
+    def _create_mirror(self, id: ReplicaId, configuration: Configuration) -> RaftDiskMirror:
+        return RaftDiskMirror(id, configuration)
 
     def on_started(self, replica: RaftReplica) -> None:
-        """The process of `replica` has started and read its disk."""
         mirror, log = self._mirrors[replica.id], replica.log
-        entries = all_entries(replica.log)
+        entries: list[Entry] = []
+        while (first := log.base.index + len(entries) + 1) <= log.last_index:
+            entries += log.slice(first, log.last_index, READ_BYTES)
         previous = log.base.term
         for entry in entries:
             self._check_log_matching(replica.id, previous, entry)
@@ -117,10 +101,6 @@ class RaftInvariants(ReplicaAgreement):
     # --- effects ----------------------------------------------------------------------------------
 
     def check_effects(self, replica: RaftReplica, effects: Sequence[Effect], now: float) -> None:
-        """The replica returned these effects, which are not carried out yet.
-
-        `now` is the time on the replica's own clock.
-        """
         mirror = self._mirrors[replica.id]
         leader = replica.leadership
         if leader is not None and replica.term < self._last_led and leader.reads.lease_holds(now):
@@ -225,7 +205,6 @@ class RaftInvariants(ReplicaAgreement):
             )
 
     def last_change(self, replica: RaftReplica) -> Index:
-        """The index of the last change of the configuration that the replica has proposed."""
         return replica.configuration_index
 
     def _check_log_matching(self, id: ReplicaId, previous: Term, entry: Entry) -> None:
@@ -321,7 +300,6 @@ class RaftInvariants(ReplicaAgreement):
     # --- messages ---------------------------------------------------------------------------------
 
     def on_sent(self, id: ReplicaId, to: ReplicaId, message: Any) -> None:
-        """A replica sends a message: what it acknowledges must be on its disk."""
         kind = type(message)
         mirror = self._mirrors[id]
         durable = mirror.durable_hard_state
@@ -399,7 +377,7 @@ class RaftInvariants(ReplicaAgreement):
         `check_effects` checks that the replica uses the latest configuration in its log.
         """
         return any(
-            is_quorum(configuration, members)
+            is_phase2_quorum(configuration, members)
             for configuration in (mirror.configuration, replica.configuration)
         )
 

@@ -14,18 +14,9 @@ A wrong conclusion does harm only if something rare follows within milliseconds:
 or a read. These checks find the mistake even if nothing follows.
 """
 
-from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
-from raycons.consensus.contract import (
-    Effect,
-    ReadContext,
-    ReadFailed,
-    ReadReady,
-    RoleChanged,
-    Send,
-    Term,
-)
+from raycons.consensus.contract import Send, Term
 from raycons.consensus.messages import SnapshotReply
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.raft.messages import (
@@ -38,6 +29,7 @@ from raycons.consensus.raft.messages import (
 )
 from raycons.consensus.raft.replica import RaftReplica
 from raycons.lab.simulation.world import Violation
+from raycons.selftest.simulation.checks.common import LocalStateChecker
 from raycons.selftest.simulation.checks.raft_disk_mirror import RaftDiskMirror
 
 # A replica's role, commit index and election deadline when a message arrived. A plain tuple,
@@ -45,34 +37,20 @@ from raycons.selftest.simulation.checks.raft_disk_mirror import RaftDiskMirror
 StateBefore = tuple[str, Index, float]
 
 
-class RunningReplica(NamedTuple):
-    """A running replica."""
-
-    replica: RaftReplica
-    clock: Callable[[], float]  # returns the time on the replica's own clock
-    floors: dict[ReadContext, Index]  # what was committed when each read began
-
-
-class LocalStateChecker:
+class RaftLocalStateChecker(LocalStateChecker):
     """All replicas' acknowledgements and votes, and what others concluded from them."""
 
-    checked: frozenset[type]  # the message types for which `on_received` is called
+    checked = frozenset((Appended, SnapshotReply, Append, Heartbeat, PreVote, RequestVote))
+    _read_invariant, _committed = "read-index", "committed"
 
     def __init__(self) -> None:
-        self._lives: dict[ReplicaId, RunningReplica] = {}
+        super().__init__()
         self._votes: dict[ReplicaId, tuple[Term, ReplicaId]] = {}  # last vote of each replica
         self._acknowledged: dict[tuple[ReplicaId, Term], Index] = {}
         self._matches: dict[tuple[ReplicaId, ReplicaId], tuple[Term, Index]] = {}
 
-    # --- lives ------------------------------------------------------------------------------------
-
-    def on_started(self, replica: RaftReplica, clock: Callable[[], float]) -> None:
-        """A replica's process has started; `clock` returns its time."""
-        self._lives[replica.id] = RunningReplica(replica, clock, {})
-
     def on_stopped(self, id: ReplicaId) -> None:
-        """A replica's process has ended: forget what it had concluded."""
-        self._lives.pop(id, None)
+        super().on_stopped(id)
         self._votes.pop(id, None)
 
     # --- messages ---------------------------------------------------------------------------------
@@ -86,12 +64,17 @@ class LocalStateChecker:
         self, replica: RaftReplica, sender: ReplicaId, message: Any, before: StateBefore
     ) -> None:
         """Check what a replica concluded from a message of one of the `checked` types."""
-        _CHECKS[type(message)](self, replica, sender, message, before)
-
-    def _check_answer(
-        self, replica: RaftReplica, sender: ReplicaId, message: Any, before: StateBefore
-    ) -> None:
-        self._check_match(replica, sender)
+        kind = type(message)
+        if kind is Appended or kind is SnapshotReply:
+            self._check_match(replica, sender)
+        elif kind is Append:
+            self._check_leader_change(replica, sender, message)
+            self._check_append(replica, message, before)
+        elif kind is Heartbeat:
+            self._check_leader_change(replica, sender, message)
+            self._check_heartbeat(replica, message, before)
+        else:
+            self._check_timer(replica, sender, before)
 
     def _check_match(self, replica: RaftReplica, sender: ReplicaId) -> None:
         progress = replica.progress.get(sender)
@@ -113,10 +96,7 @@ class LocalStateChecker:
             )
         self._matches[replica.id, sender] = term, match
 
-    def _check_append(
-        self, replica: RaftReplica, sender: ReplicaId, message: Append, before: StateBefore
-    ) -> None:
-        self._check_leader_change(replica, sender, message)
+    def _check_append(self, replica: RaftReplica, message: Append, before: StateBefore) -> None:
         verified = min(message.commit, message.previous[0] + len(message.entries))
         if replica.commit > max(before[1], verified):
             raise Violation(
@@ -125,11 +105,8 @@ class LocalStateChecker:
                 f"received confirms its log only up to {verified}",
             )
 
-    def _check_heartbeat(
-        self, replica: RaftReplica, sender: ReplicaId, message: Heartbeat, before: StateBefore
-    ) -> None:
-        self._check_leader_change(replica, sender, message)
-        index, term = message.commit
+    def _check_heartbeat(self, replica: RaftReplica, beat: Heartbeat, before: StateBefore) -> None:
+        index, term = beat.commit
         if replica.commit > before[1] and (
             replica.commit > index or replica.log.term(index) not in (None, term)
         ):
@@ -147,9 +124,7 @@ class LocalStateChecker:
                 f"term {message.term}",
             )
 
-    def _check_timer(
-        self, replica: RaftReplica, sender: ReplicaId, message: Any, before: StateBefore
-    ) -> None:
+    def _check_timer(self, replica: RaftReplica, sender: ReplicaId, before: StateBefore) -> None:
         role, _, deadline = before
         deposed = role == "leader" and replica.role != "leader"
         if replica.timer.deadline <= deadline or deposed:
@@ -168,17 +143,7 @@ class LocalStateChecker:
 
     # --- effects ----------------------------------------------------------------------------------
 
-    def check_effects(self, replica: RaftReplica, effects: Sequence[Effect]) -> None:
-        """Check the effects that the replica returned; its mirror already includes them."""
-        for effect in effects:
-            kind = type(effect)
-            if kind is ReadReady or kind is ReadFailed:
-                self._read_ended(replica, effect)
-            elif kind is RoleChanged and effect.role == "leader":  # type: ignore[union-attr]
-                self._on_elected(replica, effect.term)  # type: ignore[union-attr]
-
     def check_local_state(self, replica: RaftReplica, mirror: RaftDiskMirror) -> None:
-        """Check a replica's own vote and durable index, after its effects and after each sync."""
         term, vote = self._votes.get(replica.id, (0, 0))
         if replica.term == term and vote not in (0, replica.vote):
             raise Violation(
@@ -197,39 +162,9 @@ class LocalStateChecker:
     def _on_elected(self, replica: RaftReplica, term: Term) -> None:
         for peer in replica.progress:
             self._check_match(replica, peer)
-        for other, clock, _ in self._lives.values():
-            leader = other.leadership
-            if leader is not None and other.term < term and leader.reads.lease_holds(clock()):
-                raise Violation(
-                    "lease-exclusivity",
-                    f"replica {replica.id} is elected in term {term}, while leader {other.id} of "
-                    f"term {other.term} holds a lease",
-                )
-
-    # --- reads ------------------------------------------------------------------------------------
-
-    def read_began(self, id: ReplicaId, context: ReadContext, committed: Index) -> None:
-        """A linearizable read began when `committed` was the highest committed index."""
-        self._lives[id].floors[context] = committed
-
-    def _read_ended(self, replica: RaftReplica, effect: Any) -> None:
-        floor = self._lives[replica.id].floors.pop(effect.context, 0)
-        if type(effect) is ReadReady and effect.index < floor:
+        if (other := self._lease_holder_before(term)) is not None:
             raise Violation(
-                "read-index",
-                f"replica {replica.id} is to serve a read at {effect.index}, but {floor} was "
-                "committed when it began",
+                "lease-exclusivity",
+                f"replica {replica.id} is elected in term {term}, while leader {other.id} of "
+                f"term {other.term} holds a lease",
             )
-
-
-_CHECKS: dict[
-    type, Callable[[LocalStateChecker, RaftReplica, ReplicaId, Any, StateBefore], None]
-] = {
-    Appended: LocalStateChecker._check_answer,
-    SnapshotReply: LocalStateChecker._check_answer,
-    Append: LocalStateChecker._check_append,
-    Heartbeat: LocalStateChecker._check_heartbeat,
-    PreVote: LocalStateChecker._check_timer,
-    RequestVote: LocalStateChecker._check_timer,
-}
-LocalStateChecker.checked = frozenset(_CHECKS)

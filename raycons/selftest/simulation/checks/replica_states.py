@@ -10,7 +10,7 @@ by a checksum over its pairs.
 
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Protocol
+from typing import Protocol
 
 from raycons.consensus.quorum import Index
 from raycons.lab.simulation.world import Violation
@@ -118,14 +118,10 @@ class RecordingState:
             self._states.on_loaded(self._who, self._state.applied[0], self._all_rows())
             load()
 
-        _replace_method(machine, "apply", apply_and_compare)
-        _replace_method(machine, "load", load_and_compare)
+        machine.apply = apply_and_compare  # type: ignore[method-assign]
+        machine.load = load_and_compare  # type: ignore[method-assign]
 
     def _all_rows(self) -> Iterator[tuple[int, bytes, bytes]]:
         for table in Table:
             for key, value in self._state.scan(table, FIRST, LAST):
                 yield table, key, value
-
-
-def _replace_method(machine: Machine, name: str, method: Any) -> None:
-    setattr(machine, name, method)

@@ -69,8 +69,7 @@ class LeaseChecker:
         self._taken_tokens: set[tuple[ClaimId, int | None]] = set()
         self._tokens: dict[ClaimId, int] = {}  # that the clients were told
 
-    # --- what the log says (`model.LeaseObserver`)
-    # ------------------------------------------------------
+    # --- what the log says ------------------------------------------------------------------------
 
     def on_granted(self, lease: int, owner: bytes) -> None:
         """The lease was granted."""

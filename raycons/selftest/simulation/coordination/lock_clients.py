@@ -6,19 +6,15 @@ client may crash or pause.
 
 import math
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 import msgspec
 
 from raycons import errors
-from raycons.consensus.quorum import ReplicaId
-from raycons.lab.simulation.environment.discovery import ListedProcess
-from raycons.lab.simulation.environment.network import EndpointId, Network
+from raycons.lab.simulation.environment.network import EndpointId
 from raycons.lab.simulation.processes.clients import WorkloadClient
-from raycons.lab.simulation.scenario import Scenario
-from raycons.lab.simulation.world import World
 from raycons.runtime.client.claims.claim_session import ClaimSession
 from raycons.runtime.client.claims.leases import Callback, LeaseKeeper
 from raycons.runtime.member.protocol import ReadLevel
@@ -37,6 +33,7 @@ from raycons.selftest.simulation.checks.history import HistoryChecker
 from raycons.selftest.simulation.coordination.lease_checker import LeaseChecker
 from raycons.selftest.simulation.coordination.lock_workload import LockCaller
 from raycons.selftest.simulation.coordination.watcher import Watcher
+from raycons.selftest.simulation.group import Group
 
 FIRST_ENDPOINT: EndpointId = -101  # the first of these clients; the others have lower ids
 GRACE_S = 0.25  # the grace period of a lost connection, as between hosts
@@ -47,24 +44,17 @@ class LockClient(WorkloadClient):
     """A client's process with its leases and claims."""
 
     def __init__(
-        self,
-        id: EndpointId,
-        world: World,
-        network: Network,
-        scenario: Scenario,
-        members: Mapping[ReplicaId, ListedProcess],
-        history: HistoryChecker,
-        lease_checker: LeaseChecker,
+        self, id: EndpointId, group: Group, history: HistoryChecker, lease_checker: LeaseChecker
     ) -> None:
-        super().__init__(id, world, network, scenario, members)
-        assert scenario.sharing is not None
-        self.sharing = scenario.sharing
+        super().__init__(id, *group.for_clients)
+        assert self.scenario.sharing is not None
+        self.sharing = self.scenario.sharing
         self.history = history
         self.lease_checker = lease_checker
         self.paused = False
         self.resumed_at = -math.inf
         self._written = 0
-        network.streams[id] = []
+        group.network.streams[id] = []
         self._soon: deque[Callable[[], None]] = deque()  # this turn's callbacks
         self._heard: list[Callable[[], None]] = []  # events that arrived during a pause
         self._rang: list[Callable[[], None]] = []  # timers that fired during a pause
@@ -172,6 +162,10 @@ class LockClient(WorkloadClient):
             ask(self.now + timeout_s, done)
         except errors.RayconsError as error:
             done(error)
+
+    def submit(self, operation: Any, then: Callback) -> None:
+        """Write, with the scenario's timeout."""
+        self.begin(partial(self.core.submit, operation), self.scenario.timeout_s, then)
 
     def read(self, question: Range, then: Callback) -> None:
         """Read the current state."""

@@ -31,7 +31,6 @@ from raycons.runtime.state_machines.kv.queues.messages import (
     QueueTransaction,
     QueueTransactionDone,
 )
-from raycons.selftest.simulation.coordination.model import without_error_text
 from raycons.selftest.simulation.coordination.queue_producer import QUEUE, QueueProducer
 
 if TYPE_CHECKING:
@@ -74,7 +73,8 @@ class LockCaller:
             return
         kind = self._random.random()
         if kind < 0.1:
-            client.leases.grant(client.sharing.ttl_s, self._on_lease_granted, self._lease_lost)
+            # After a loss, the caller still ends the lease, and learns that it had ended before.
+            client.leases.grant(client.sharing.ttl_s, self._on_lease_granted, ignore)
         elif kind < 0.2:
             self._write(Increment(b"n", 1), self._on_counter_added)
         else:
@@ -155,7 +155,6 @@ class LockCaller:
             self._client.after(patience_s, partial(self._cancel_claim, holder))
 
     def _cancel_claim(self, holder: ClaimHandle) -> None:
-        """Cancel the claim."""
         if self._holder is holder and self._claim is None:
             self._client.claim_session.release(holder, lambda held: self._end(False))
             self._holder = None
@@ -286,7 +285,7 @@ class LockCaller:
         together = QueueTransaction(
             txn, (FinishItems(claim[0], (claim[1],), Disposition.DONE),), ()
         )
-        client.begin(partial(client.core.submit, together), client.scenario.timeout_s, answered)
+        client.submit(together, answered)
 
     # --- leases and counters ----------------------------------------------------------------------
 
@@ -301,9 +300,6 @@ class LockCaller:
         self._client.after(
             self._work_s(), lambda: self._client.leases.revoke(lease, lambda _: self._end(False))
         )
-
-    def _lease_lost(self, reason: str) -> None:
-        """Do nothing: the caller still ends the lease, and then learns that it had ended before."""
 
     def _on_counter_added(self, result: Any) -> None:
         if isinstance(result, Incremented):
@@ -320,9 +316,7 @@ class LockCaller:
             if isinstance(result, Exception):
                 self._history.on_failure(operation, result)
             elif not isinstance(operation, Increment):
-                self._history.on_success(operation, without_error_text(result), floor)
+                self._history.on_success(operation, result, floor)
             then(result)
 
-        client = self._client
-        submit = partial(client.core.submit, operation)
-        client.begin(submit, client.scenario.timeout_s, written)
+        self._client.submit(operation, written)

@@ -13,7 +13,7 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable
 from operator import itemgetter
-from typing import Any, Protocol
+from typing import Any
 
 import msgspec
 
@@ -54,11 +54,12 @@ from raycons.runtime.state_machines.kv.coordination import (
     Take,
 )
 from raycons.runtime.state_machines.kv.format3 import ResumeClaim
-from raycons.runtime.state_machines.kv.formats import AnyOperations, AnyResults, Replies
+from raycons.runtime.state_machines.kv.formats import Replies
 from raycons.runtime.state_machines.kv.mvcc.recent import in_watch_range
 from raycons.runtime.state_machines.kv.queues.attempts import LOST, OVERDUE
 from raycons.runtime.state_machines.kv.queues.messages import ItemState
-from raycons.selftest.simulation.checks.oracle import Oracle
+from raycons.selftest.simulation.checks.oracle import Oracle, decode_operations
+from raycons.selftest.simulation.coordination.lease_checker import LeaseChecker
 from raycons.selftest.simulation.coordination.records import (
     CoordinationState,
     ModelClaim,
@@ -66,44 +67,16 @@ from raycons.selftest.simulation.coordination.records import (
 )
 
 IDS_PER_COMMAND = 4096  # see `kv.machine`
-TEXT_IGNORED = frozenset(
-    {FailureCode.LEASE_ENDED, FailureCode.NOT_HELD}
-)  # their text is not compared
+TEXT_IGNORED = FailureCode.LEASE_ENDED, FailureCode.NOT_HELD  # their text is not compared
 ALL_CLAIMS_QUERY = msgspec.msgpack.encode((ListClaims(b""), GetQueueLengths(b"")))
 
-_decode_operations = msgspec.msgpack.Decoder(AnyOperations).decode
-_decode_results = msgspec.msgpack.Decoder(AnyResults).decode
-_decode_replies = msgspec.msgpack.Decoder(Replies).decode
-
-
-class LeaseObserver(Protocol):
-    """Knows the state of the clients."""
-
-    def on_granted(self, lease: int, owner: bytes) -> None:
-        """The lease was granted."""
-
-    def on_revoked(self, lease: int, *, ran_out: bool) -> None:
-        """An entry ends the lease on request; `ran_out`: it had expired by replicated time."""
-
-    def owner_died(self, lease: int) -> None:
-        """An entry ends the lease because its owner's connection ended."""
-
-    def on_expired(self, lease: int) -> None:
-        """An entry ends the lease because it was not renewed in time."""
-
-    def on_claim_revoked(self, claim: ClaimId) -> None:
-        """A granted claim has ended without a release by its owner."""
-
-    def on_claim_released(self, claim: ClaimId) -> None:
-        """An entry ends a granted claim because its owner has released it."""
+decode_replies = msgspec.msgpack.Decoder(Replies).decode
 
 
 class CoordinationOracle(Oracle):
     """The model of the store with leases, claims and the changes that watches report."""
 
-    _decode_operations = staticmethod(_decode_operations)
-
-    def __init__(self, max_value_bytes: int, lease_checker: LeaseObserver) -> None:
+    def __init__(self, max_value_bytes: int, lease_checker: LeaseChecker) -> None:
         super().__init__(max_value_bytes)
         self.last = 0  # the index of the last executed command
         self.compacted = 0
@@ -122,7 +95,7 @@ class CoordinationOracle(Oracle):
         self.last = command.index
         self._next_id = command.index * IDS_PER_COMMAND
         self._touched = False
-        for operation in _decode_operations(command.data):
+        for operation in decode_operations(command.data):
             if isinstance(operation, Compact) and operation.revision <= self.revision:
                 self.compacted = max(self.compacted, operation.revision)
         super().on_applied(command, answer)
@@ -134,7 +107,7 @@ class CoordinationOracle(Oracle):
         """
         if not self._touched:
             return
-        told, lengths = _decode_replies(query(ALL_CLAIMS_QUERY))
+        told, lengths = decode_replies(query(ALL_CLAIMS_QUERY))
         assert isinstance(told, ClaimsListed)
         taken: Counter[bytes] = Counter()
         for each in told.claims:
@@ -167,10 +140,9 @@ class CoordinationOracle(Oracle):
             for claim in queue
         ]
 
-    @staticmethod
-    def _decode_results(answer: bytes) -> tuple[Any, ...]:
-        """Decode results, without the text of refusals."""
-        return tuple(map(without_error_text, _decode_results(answer)))
+    def with_expected_count(self, got: Any, expected: Any) -> Any:
+        """See Oracle; the model has no texts for refusals."""
+        return super().with_expected_count(_without_error_text(got), expected)
 
     def _execute(self, operation: Any) -> Any:
         id = self._next_id
@@ -276,11 +248,6 @@ class CoordinationOracle(Oracle):
         expired = self._expire_keys()
         return Revoked(self.revision, bool(over or overdue or expired))
 
-    def _delete_keys(self, keys: list[bytes]) -> None:
-        if keys:
-            self.revision += 1
-            self._remove(keys)
-
     # --- claims -----------------------------------------------------------------------------------
 
     def _claim(self, wanted: Claim | Take) -> ClaimState | Failed:
@@ -349,12 +316,10 @@ class CoordinationOracle(Oracle):
         for claim in removed:
             self._now.names[claim.wanted.name].remove(claim)
         for claim in removed:
-            if claim.token:
-                (
-                    self._lease_checker.on_claim_released
-                    if released
-                    else self._lease_checker.on_claim_revoked
-                )(claim.id)
+            if claim.token and released:
+                self._lease_checker.on_claim_released(claim.id)
+            elif claim.token:
+                self._lease_checker.on_claim_revoked(claim.id)
             self._end_item(claim, error, done=done)
         for name in dict.fromkeys(claim.wanted.name for claim in removed):
             self._grant(name)
@@ -433,7 +398,7 @@ class CoordinationOracle(Oracle):
         ]
 
 
-def without_error_text(result: Any) -> Any:
+def _without_error_text(result: Any) -> Any:
     """The result, without the text if it is a refusal that concerns a lease or a claim."""
     if isinstance(result, Failed) and result.reason in TEXT_IGNORED:
         return Failed(result.reason, result.bound, "")

@@ -18,7 +18,7 @@ from raycons.runtime.state_machines.contract import Command
 from raycons.runtime.state_machines.kv.commands import Operation
 from raycons.runtime.state_machines.kv.coordination import CancelTake, RetryOrDiscardAll
 from raycons.runtime.state_machines.kv.format3 import ResumeClaim
-from raycons.runtime.state_machines.kv.formats import AnyOperations, Replies
+from raycons.runtime.state_machines.kv.formats import AnyOperations
 from raycons.runtime.state_machines.kv.queues.messages import (
     Disposition,
     Enqueue,
@@ -30,9 +30,8 @@ from raycons.runtime.state_machines.kv.queues.messages import (
     QueueTransaction,
     RetryOrDiscard,
 )
-
-_decode_operations = msgspec.msgpack.Decoder(AnyOperations).decode
-_decode_replies = msgspec.msgpack.Decoder(Replies).decode
+from raycons.selftest.simulation.checks.oracle import decode_operations
+from raycons.selftest.simulation.coordination.model import decode_replies
 
 
 class QueueChecker:
@@ -52,7 +51,7 @@ class QueueChecker:
         if command.index <= self._last:
             return
         self._last = command.index
-        operations = [*_flatten_operations(_decode_operations(command.data))]
+        operations = [*_flatten_operations(decode_operations(command.data))]
         if all(isinstance(operation, Operation) for operation in operations):
             return
         for put in operations:
@@ -107,7 +106,7 @@ class QueueChecker:
         items: dict[int, ItemRow] = {}
         while True:
             question = ListItems(self._name, max(items, default=0))
-            (part,) = _decode_replies(query(msgspec.msgpack.encode((question,))))
+            (part,) = decode_replies(query(msgspec.msgpack.encode((question,))))
             assert isinstance(part, ItemsListed)
             if not part.items:
                 return items

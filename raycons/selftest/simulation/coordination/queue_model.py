@@ -42,14 +42,16 @@ from raycons.runtime.state_machines.kv.queues.messages import (
     Unschedule,
     ids_needed,
 )
-from raycons.selftest.simulation.coordination.model import CoordinationOracle, LeaseObserver
-from raycons.selftest.simulation.coordination.queue_state import ModelItem
+from raycons.selftest.simulation.checks.oracle import decode_operations
+from raycons.selftest.simulation.coordination.lease_checker import LeaseChecker
+from raycons.selftest.simulation.coordination.model import CoordinationOracle
+from raycons.selftest.simulation.coordination.records import ModelItem
 
 
 class QueueOracle(CoordinationOracle):
     """The model of the store with leases, claims, queues and schedules."""
 
-    def __init__(self, max_value_bytes: int, lease_checker: LeaseObserver) -> None:
+    def __init__(self, max_value_bytes: int, lease_checker: LeaseChecker) -> None:
         super().__init__(max_value_bytes, lease_checker)
         # By queue and name: the id, and the schedule, whose `since_us` is its last tick.
         self._schedules: dict[tuple[bytes, bytes], tuple[int, SetSchedule]] = {}
@@ -61,16 +63,14 @@ class QueueOracle(CoordinationOracle):
         """See Oracle, which passes over housekeeping, and so over a `FireTimers` beside it."""
         self._term = command.term
         super().on_applied(command, answer)
-        if self.index != command.index and FireTimers() in self._decode_operations(command.data):
+        if self.index != command.index and FireTimers() in decode_operations(command.data):
             self._execute(FireTimers())
 
     def with_expected_count(self, got: Any, expected: Any) -> Any:
         """See Oracle; the model has no timers to count."""
-        return (
-            TimersFired(0)
-            if isinstance(got, TimersFired)
-            else super().with_expected_count(got, expected)
-        )
+        if isinstance(got, TimersFired):
+            return TimersFired(0)
+        return super().with_expected_count(got, expected)
 
     def _execute_coordination(self, operation: Any, id: int) -> Any:
         self._next_id = id + ids_needed(operation)

@@ -44,9 +44,7 @@ class QueueProducer:
         self._end = end
         self._skew_s = client.random.uniform(0.0, 0.3)
         self._item_id = 0  # of the last item that it has put
-        self._schedule = ScheduleState(
-            -1, 0, 0
-        )  # as it last saw it; others may have proposed since
+        self._schedule = ScheduleState(-1, 0, 0)  # as it last saw it, which may be outdated
 
     def begin_action(self) -> None:
         """Begin an action."""
@@ -80,11 +78,9 @@ class QueueProducer:
 
     def _pause(self) -> None:
         """Pause the queue for a moment, or until the end of the next pause if this client dies."""
-        client = self._client
         resume = partial(self._submit, SetPaused(QUEUE, False))
-        pause = partial(client.core.submit, SetPaused(QUEUE, True))
         pause_s = self._random.uniform(0.0, 0.1)
-        client.begin(pause, client.scenario.timeout_s, lambda _: client.after(pause_s, resume))
+        self._client.submit(SetPaused(QUEUE, True), lambda _: self._client.after(pause_s, resume))
 
     def _put(self) -> Enqueue:
         random = self._random
@@ -113,9 +109,7 @@ class QueueProducer:
         return round((self._client.world.now + self._skew_s) * 1e6)
 
     def _submit(self, operation: Coordination) -> None:
-        client = self._client
-        submit = partial(client.core.submit, operation)
-        client.begin(submit, client.scenario.timeout_s, self._on_result)
+        self._client.submit(operation, self._on_result)
 
     def _on_result(self, result: Any) -> None:
         if isinstance(result, ScheduleState):

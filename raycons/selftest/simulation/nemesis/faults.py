@@ -1,86 +1,26 @@
 """The nemesis: it injects faults at the scenario's rates, and ends each after a while.
 
-Every kind of fault is a method `_<kind>`, which also schedules the fault's end. `stop_faults` ends
-all faults at once, and no new ones follow.
+Every kind of fault has a method, which also schedules the fault's end. `stop_faults` ends all
+faults at once, and no new ones follow.
 """
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from random import Random
-from typing import Any, Protocol
+from functools import partial
+from typing import Any
 
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.environment import network as shapes
-from raycons.lab.simulation.environment.disk import Disk
-from raycons.lab.simulation.environment.network import BlockMode, Link, Network
+from raycons.lab.simulation.environment.network import BlockMode, Link
 from raycons.lab.simulation.processes.clients import WorkloadClient
-from raycons.lab.simulation.scenario import Scenario, draw_degraded_network
-from raycons.lab.simulation.world import World
+from raycons.lab.simulation.scenario import draw_degraded_network
 from raycons.selftest.simulation.coordination.lock_clients import LockClient
-from raycons.selftest.simulation.nemesis.impostors import ImpersonatedMember, ImpostorInjector
+from raycons.selftest.simulation.group import Group, GroupMember
+from raycons.selftest.simulation.nemesis.impostors import ImpostorInjector, MakeProcess
 from raycons.selftest.simulation.nemesis.leader_failures import LeaderFailures
 from raycons.selftest.simulation.nemesis.partitions import draw_shape
-
-
-class FaultTarget(ImpersonatedMember, Protocol):
-    """A member, as the nemesis sees it."""
-
-    disk: Disk
-    running: bool
-    destroyed: bool
-    stays_down: bool
-
-    @property
-    def is_healthy(self) -> bool:
-        """Whether the member is in service and its disk undamaged."""
-
-    @property
-    def is_leader(self) -> bool:
-        """Whether it considers itself the leader."""
-
-    def crash(self) -> None:
-        """Crash the process."""
-
-    def restart(self) -> None:
-        """Start the process, unless it is running or must stay down."""
-
-    def pause(self) -> None:
-        """Pause the process."""
-
-    def resume(self) -> None:
-        """Resume the process."""
-
-    def change_clock(self, rate: float, forward_s: float) -> None:
-        """Let the clock jump ahead, and run at another rate from then on."""
-
-    def draw_rate(self) -> float:
-        """Draw a rate for the clock."""
-
-
-class MembershipFaults(Protocol):
-    """The reconfigurer of the members."""
-
-    def latest_configuration(self) -> tuple[int, Configuration]:
-        """The number of the newest configuration that any member uses, and the configuration."""
-
-    def transfer(self) -> None:
-        """Hand leadership over."""
-
-    def change_members(self) -> None:
-        """Add or remove a member."""
-
-    def lose_disk(self) -> None:
-        """Destroy a voter's disk."""
-
-    def corrupt_disk(self) -> None:
-        """Damage a record on a voter's disk."""
-
-    def lose_synced_writes(self) -> FaultTarget | None:
-        """Make a voter's disk lose what it reported as durable, if the group survives that."""
-
-    def decommission(self, member: Any) -> None:
-        """End the replica for good."""
+from raycons.selftest.simulation.nemesis.reconfiguration import Reconfigurer
 
 
 class Nemesis:
@@ -88,24 +28,21 @@ class Nemesis:
 
     def __init__(
         self,
-        world: World,
-        network: Network,
-        scenario: Scenario,
-        members: Mapping[int, FaultTarget],
+        group: Group,
         callers: Sequence[WorkloadClient],
-        operator: MembershipFaults,
-        impostors: ImpostorInjector,
+        operator: Reconfigurer[Any],
+        make_impostor: MakeProcess,
     ) -> None:
-        self._world = world
-        self._random: Random = world.random("nemesis")
-        self._network = network
-        self._scenario = scenario
-        self._members = members
+        self._world = group.world
+        self._random = group.world.random("nemesis")
+        self._network = group.network
+        self._scenario = scenario = group.scenario
+        self._members: Mapping[int, GroupMember] = group.members
         self._callers = callers
         self._operator = operator
-        self._impostors = impostors
+        self.impostors = ImpostorInjector(group, make_impostor)
         self._active = True
-        self._failures = LeaderFailures(world, network, scenario, members, operator, self._idle)
+        self._failures = LeaderFailures(group, operator, self._idle)
         sharing = scenario.sharing
         self._rates = {**scenario.rates, **(sharing.rates if sharing is not None else {})}
         self.counts: Counter[str] = Counter()
@@ -120,7 +57,7 @@ class Nemesis:
             "slow-disk": self._slow_disk,
             "slow-disks": self._slow_disks,
             "lossy-member": self._lossy_member,
-            "stalled-disk": self._stalled_disk,
+            "stalled-disk": partial(self._set_disk_flag, "stalled", "stalled-disk"),
             "clock": self._skew_clock,
             "transfer": self._operator.transfer,
             "membership": self._operator.change_members,
@@ -130,7 +67,7 @@ class Nemesis:
             "clog": self._slow_link,
             "swizzle": self._rolling_partition,
             "io-error": self._io_error,
-            "disk-full": self._disk_full,
+            "disk-full": partial(self._set_disk_flag, "full", "disk-full"),
             "bit-rot": self._operator.corrupt_disk,
             "lost-fsync": self._lost_fsync,
             "doze": self._pause_leader_and_restart_others,
@@ -155,6 +92,10 @@ class Nemesis:
             self._kinds[kind]()
             self._schedule(kind)
 
+    def _later(self, delay_s: float, step: Callable[[], None]) -> None:
+        """Take the next step of a fault after a while, unless the faults have ended by then."""
+        self._world.after(delay_s, lambda _: step() if self._active else None)
+
     def heal_only(self, core: frozenset[ReplicaId]) -> None:
         """Heal `core` and the clients; the others get a fault that stays.
 
@@ -162,7 +103,7 @@ class Nemesis:
         in one direction or both. None has a slow disk: the group keeps a leader that is only slow,
         and all clients may then time out.
         """
-        self._active = self._impostors.active = self._failures.active = False
+        self._active = self.impostors.active = self._failures.active = False
         self._world.log_event("heal-only", sorted(core))
         self._network.heal()
         self._network.weather = shapes.NetworkConditions()
@@ -175,7 +116,7 @@ class Nemesis:
         self._heal_clients()
 
     def _keep_faulty(
-        self, member: FaultTarget, core: frozenset[ReplicaId], everyone: list[int]
+        self, member: GroupMember, core: frozenset[ReplicaId], everyone: list[int]
     ) -> None:
         member.disk.restore_speed()
         fate = self._random.choice(["crash", "pause", "isolate", "mute", "deaf"])
@@ -212,7 +153,7 @@ class Nemesis:
         is_cut_off = id in configuration.proposers and replicas.isdisjoint(reached)
         return sorted(replicas - core) if is_cut_off else []
 
-    def _heal(self, member: FaultTarget) -> None:
+    def _heal(self, member: GroupMember) -> None:
         member.disk.restore_speed()
         member.disk.stalled, member.disk.full = False, False
         member.stays_down = False
@@ -222,8 +163,7 @@ class Nemesis:
     def _heal_clients(self) -> None:
         for caller in self._callers:
             caller.idle_until = 0.0
-            if not caller.running:
-                caller.start()
+            self._restart_client(caller)
 
     def stop_faults(self) -> None:
         """End all faults: all members run, reach each other, and have fast disks and links."""
@@ -231,7 +171,7 @@ class Nemesis:
         self._world.log_event("calm")
         self._network.heal()
         self._network.weather = shapes.NetworkConditions()
-        self._impostors.end_all()
+        self.impostors.end_all()
         for member in self._members.values():
             if not member.is_healthy and not member.destroyed:
                 self._operator.decommission(member)  # as after a scrub that found the damage
@@ -240,7 +180,7 @@ class Nemesis:
 
     # --- processes --------------------------------------------------------------------------------
 
-    def _live_members(self) -> list[FaultTarget]:
+    def _live_members(self) -> list[GroupMember]:
         return [member for member in self._members.values() if not member.destroyed]
 
     def _crash(self) -> None:
@@ -254,29 +194,21 @@ class Nemesis:
         for member in self._live_members():
             self._crash_and_restart(member, self._random.uniform(0.02, 0.5))
 
-    def _crash_and_restart(self, member: FaultTarget, down_s: float) -> None:
+    def _crash_and_restart(self, member: GroupMember, down_s: float) -> None:
         if member.running:
             member.crash()
-            self._world.after(down_s, self._restart, member)
-
-    def _restart(self, member: FaultTarget) -> None:
-        if self._active:
-            member.restart()
+            self._later(down_s, member.restart)
 
     def _pause(self) -> None:
         member = self._random.choice(self._live_members())
         member.pause()
-        self._world.after(self._random.uniform(0.02, 1.5), self._resume, member)
-
-    def _resume(self, member: FaultTarget) -> None:
-        if self._active:
-            member.resume()
+        self._later(self._random.uniform(0.02, 1.5), member.resume)
 
     def _pause_leader_and_restart_others(self) -> None:
         """Pause a leader, and restart all others before it resumes."""
         for member in self._leaders()[:1]:
             member.pause()
-            self._world.after(self._random.uniform(0.3, 1.5), self._resume, member)
+            self._later(self._random.uniform(0.3, 1.5), member.resume)
             for other in self._live_members():
                 if other is not member:
                     self._crash_and_restart(other, self._random.uniform(0.02, 0.2))
@@ -288,11 +220,11 @@ class Nemesis:
         others = [other for other in standing if other is not member]
         _, configuration = self._operator.latest_configuration()
         if member.id in configuration.ids:
-            self._impostors.start_impostor(member, others, configuration)
+            self.impostors.start_impostor(member, others, configuration)
         if self._random.random() < 0.6:
             self._crash_and_restart(member, self._random.uniform(0.5, 3.0))
 
-    def _leaders(self) -> list[FaultTarget]:
+    def _leaders(self) -> list[GroupMember]:
         return [member for member in self._live_members() if member.is_leader]
 
     def _client_crash(self) -> None:
@@ -334,13 +266,12 @@ class Nemesis:
         everyone = standing + [caller.id for caller in self._callers]
         for id in random.sample(standing, random.randint(1, len(standing))):
             links = shapes.isolate(id, everyone)
-            self._world.after(random.uniform(0.0, 1.0), self._cut, links)
-            self._world.after(random.uniform(1.0, 2.5), self._unblock, links)
+            self._later(random.uniform(0.0, 1.0), partial(self._cut, links))
+            self._later(random.uniform(1.0, 2.5), partial(self._unblock, links))
 
     def _cut(self, links: list[Link]) -> None:
-        if self._active:
-            self._world.log_event("cut", links)
-            self._network.block(links, BlockMode.CUT)
+        self._world.log_event("cut", links)
+        self._network.block(links, BlockMode.CUT)
 
     def _slow_link(self) -> None:
         """Slow down a link in one or both directions, or all links to one member."""
@@ -359,10 +290,7 @@ class Nemesis:
         delay_s = 10 ** random.uniform(-2.5, 0.0)
         self._world.log_event("clog", links, f"{delay_s:.3f} s")
         self._network.add_delay(links, delay_s)
-        self._world.after(random.uniform(0.1, 3.0), self._restore_link, links)
-
-    def _restore_link(self, links: list[Link]) -> None:
-        self._network.add_delay(links, 0.0)
+        self._world.after(random.uniform(0.1, 3.0), lambda _: self._network.add_delay(links, 0.0))
 
     def _drop_member_connections(self) -> None:
         """End all connections of a member that continues to run, and may be the leader.
@@ -395,21 +323,19 @@ class Nemesis:
     def _block(self, links: list[Link], how: BlockMode) -> None:
         self._world.log_event("partition", how.value, links)
         self._network.block(links, how)
-        self._world.after(self._random.uniform(0.05, 3.0), self._unblock, links)
+        self._later(self._random.uniform(0.05, 3.0), partial(self._unblock, links))
 
     def _unblock(self, links: list[Link]) -> None:
-        if self._active:
-            self._world.log_event("heal", links)
-            self._network.unblock(links)
+        self._world.log_event("heal", links)
+        self._network.unblock(links)
 
     def _degrade_network(self) -> None:
         self._network.weather = draw_degraded_network(self._random, self._scenario.weather)
         self._world.log_event("weather", self._network.weather)
-        self._world.after(self._random.uniform(0.1, 2.0), self._restore_network)
+        self._later(self._random.uniform(0.1, 2.0), self._restore_network)
 
-    def _restore_network(self, _: Any) -> None:
-        if self._active:
-            self._network.weather = self._scenario.weather
+    def _restore_network(self) -> None:
+        self._network.weather = self._scenario.weather
 
     def _lossy_member(self) -> None:
         """Make one member, often the leader, lose messages, until it is another one's turn."""
@@ -433,7 +359,7 @@ class Nemesis:
         member = self._random.choice(self._live_members())
         member.disk.slowness = self._random.uniform(5.0, 100.0)
         self._world.log_event("slow-disk", member.id, member.disk.slowness)
-        self._world.after(self._random.uniform(0.1, 2.0), self._restore_disk_speed, member)
+        self._later(self._random.uniform(0.1, 2.0), member.disk.restore_speed)
 
     def _slow_disks(self) -> None:
         """Make the syncs of most members take longer than an election timeout."""
@@ -442,21 +368,14 @@ class Nemesis:
             if self._random.random() < 0.8:
                 member.disk.slowness = sync_s / self._scenario.sync_s
                 self._world.log_event("slow-disk", member.id, member.disk.slowness)
-                self._world.after(1 + 4 * sync_s, self._restore_disk_speed, member)
+                self._later(1 + 4 * sync_s, member.disk.restore_speed)
 
-    def _restore_disk_speed(self, member: FaultTarget) -> None:
-        if self._active:
-            member.disk.restore_speed()
-
-    def _stalled_disk(self) -> None:
+    def _set_disk_flag(self, flag: str, kind: str) -> None:
+        """Make a disk `stalled` or `full` for a while."""
         member = self._random.choice(self._live_members())
-        member.disk.stalled = True
-        self._world.log_event("stalled-disk", member.id)
-        self._world.after(self._random.uniform(0.1, 2.0), self._unstall, member)
-
-    def _unstall(self, member: FaultTarget) -> None:
-        if self._active:
-            member.disk.stalled = False
+        setattr(member.disk, flag, True)
+        self._world.log_event(kind, member.id)
+        self._later(self._random.uniform(0.1, 2.0), partial(setattr, member.disk, flag, False))
 
     def _io_error(self) -> None:
         """Fail a write in the middle of a turn, or a sync; the process ends."""
@@ -470,25 +389,15 @@ class Nemesis:
         """Make a voter's disk lose synced data; the voter restarts, and is later replaced."""
         member = self._operator.lose_synced_writes()
         if member is not None:
-            self._world.after(self._random.uniform(0.02, 0.5), self._restart, member)
-            self._world.after(self._random.uniform(0.5, 2.0), self._replace_soon, member)
+            self._later(self._random.uniform(0.02, 0.5), member.restart)
+            self._later(self._random.uniform(0.5, 2.0), partial(self._replace_soon, member))
 
-    def _replace_soon(self, member: FaultTarget) -> None:
+    def _replace_soon(self, member: GroupMember) -> None:
         """Have the member replaced as soon as possible, unless its disk lost nothing."""
         _, configuration = self._operator.latest_configuration()
-        if self._active and not member.is_healthy and member.id in configuration.voters:
+        if not member.is_healthy and member.id in configuration.voters:
             self._operator.change_members()
-            self._world.after(1.0, self._replace_soon, member)
-
-    def _disk_full(self) -> None:
-        member = self._random.choice(self._live_members())
-        member.disk.full = True
-        self._world.log_event("disk-full", member.id)
-        self._world.after(self._random.uniform(0.1, 2.0), self._free_disk, member)
-
-    def _free_disk(self, member: FaultTarget) -> None:
-        if self._active:
-            member.disk.full = False
+            self._later(1.0, partial(self._replace_soon, member))
 
     def _skew_clock(self) -> None:
         member = self._random.choice(self._live_members())

@@ -8,7 +8,7 @@ progress.
 from collections.abc import Collection, Iterable
 from random import Random
 
-from raycons.consensus.configuration import Configuration, Duty, Role
+from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.quorums import is_quorum_of_both_phases
 
@@ -22,12 +22,7 @@ def choose_quorum_to_heal(
     no such set.
     """
     standing = sorted(sound)
-    joining = {
-        peer.id
-        for configuration in configurations
-        for peer in configuration.peers
-        if peer.role == Role.JOINING
-    }
+    joining = {id for configuration in configurations for id in configuration.joining}
     core = set(standing)
     if not joining <= core or not _can_progress(core, configurations):
         return None
@@ -53,6 +48,5 @@ def _plays_all_roles(present: set[ReplicaId], configuration: Configuration) -> b
     hold them.
     """
     replicas = configuration.playing(Duty.REPLICA)
-    return bool(configuration.playing(Duty.PROPOSER) & present) and 2 * len(
-        replicas & present
-    ) > len(replicas)
+    has_proposer = bool(configuration.playing(Duty.PROPOSER) & present)
+    return has_proposer and 2 * len(replicas & present) > len(replicas)

@@ -12,55 +12,37 @@ A replica that never met the member cannot tell a copy from it. So a copy appear
 members remember a later incarnation, and while no replica joins.
 """
 
-from collections import Counter, deque
-from collections.abc import Callable, Iterable
-from random import Random
-from typing import Protocol
+from collections import Counter
+from collections.abc import Callable
 
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.quorum import ReplicaId
-from raycons.lab.simulation.environment.network import IMPOSTOR_ID_OFFSET, EndpointId, Network
+from raycons.lab.simulation.environment.network import IMPOSTOR_ID_OFFSET, EndpointId
 from raycons.lab.simulation.processes.member_process import MemberProcess
-from raycons.lab.simulation.world import World
-from raycons.runtime.store.contract import Batch
+from raycons.selftest.simulation.group import Group, GroupMember
 
 MakeProcess = Callable[[ReplicaId, EndpointId], MemberProcess]
-
-
-class ImpersonatedMember(Protocol):
-    """A member that can have impostors."""
-
-    id: ReplicaId
-    nonce: int
-    earlier: deque[tuple[int, Batch]]  # copies of its store from earlier incarnations
-
-    def has_recorded_incarnation(self, peer: ReplicaId, incarnation: int) -> bool:
-        """Whether its disk durably records this incarnation of the peer, or a later one."""
 
 
 class ImpostorInjector:
     """Starts impostors and ends them. `counts` counts each kind."""
 
-    def __init__(self, world: World, network: Network, make: MakeProcess) -> None:
+    def __init__(self, group: Group, make: MakeProcess) -> None:
         """`make` creates a process with a replica's id, at another address."""
-        self._world = world
-        self._network = network
+        self._world = group.world
+        self._network = group.network
         self._make = make
-        self._random: Random = world.random("impostors")
+        self._random = group.world.random("impostors")
         self._living: MemberProcess | None = None
         self.active = True  # False: impostors no longer restart
         self.counts: Counter[str] = Counter()
 
     def start_impostor(
-        self,
-        member: ImpersonatedMember,
-        others: Iterable[ImpersonatedMember],
-        configuration: Configuration,
+        self, member: GroupMember, others: list[GroupMember], configuration: Configuration
     ) -> None:
         """Start an impostor of `member` for a while, unless there is one already."""
         if self._living is not None or len(configuration.voters) < 2:
             return  # several impostors, or that of a lone voter, would be a quorum of their own
-        others = list(others)
         images = [
             image
             for incarnation, image in member.earlier

@@ -4,17 +4,12 @@ Independent faults rarely do that. It leaves rival entries in the same slots, an
 must make one log of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING
+from typing import Any
 
-from raycons.lab.simulation.environment.network import BlockMode, Network, one_way
-from raycons.lab.simulation.scenario import Scenario
-from raycons.lab.simulation.world import World
-
-if TYPE_CHECKING:
-    from raycons.selftest.simulation.nemesis.faults import FaultTarget, MembershipFaults
+from raycons.lab.simulation.environment.network import BlockMode, one_way
+from raycons.selftest.simulation.group import Group, GroupMember
+from raycons.selftest.simulation.nemesis.reconfiguration import Reconfigurer
 
 POLLS = 100  # per election timeout
 
@@ -25,21 +20,15 @@ class LeaderFailures:
     """Runs one such sequence at a time, while `active`."""
 
     def __init__(
-        self,
-        world: World,
-        network: Network,
-        scenario: Scenario,
-        members: Mapping[int, FaultTarget],
-        operator: MembershipFaults,
-        idle: Callable[[], float],
+        self, group: Group, operator: Reconfigurer[Any], idle: Callable[[], float]
     ) -> None:
         """`idle` stops the clients for a while, and returns for how many seconds."""
         self.active = True
-        self._world = world
-        self._random = world.random("leader failures")
-        self._network = network
-        self._scenario = scenario
-        self._members = members
+        self._world = group.world
+        self._random = group.world.random("leader failures")
+        self._network = group.network
+        self._scenario = group.scenario
+        self._members: Mapping[int, GroupMember] = group.members
         self._operator = operator
         self._idle = idle
         self._is_running = False
@@ -73,13 +62,13 @@ class LeaderFailures:
             leader.restart()
             holder.restart()
 
-    def _draw_holder(self, leader: FaultTarget) -> FaultTarget:
+    def _draw_holder(self, leader: GroupMember) -> GroupMember:
         """The only voter that gets the leader's proposals."""
         _, configuration = self._operator.latest_configuration()
         voters = sorted(configuration.voters) or [leader.id]
         return leader if leader.id in voters else self._members[self._random.choice(voters)]
 
-    def _propose_to_minority(self, leader: FaultTarget, holder: FaultTarget, writes: int) -> Steps:
+    def _propose_to_minority(self, leader: GroupMember, holder: GroupMember, writes: int) -> Steps:
         """Cut the other voters off, until `holder` has made about this many writes."""
         _, configuration = self._operator.latest_configuration()
         others = sorted(configuration.voters - {holder.id})
@@ -101,5 +90,5 @@ class LeaderFailures:
                 return
             yield self._scenario.raft.election_timeout_s / POLLS
 
-    def _leader(self) -> FaultTarget | None:
+    def _leader(self) -> GroupMember | None:
         return next((member for member in self._members.values() if member.is_leader), None)

@@ -8,15 +8,15 @@ from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.lab.simulation.environment.disk import MAX_LOST_BATCHES
 from raycons.lab.simulation.quorums import is_quorum_of_both_phases
+from raycons.runtime.client.claims.claim_handle import ignore
 from raycons.runtime.member.protocol import (
     AddLearner,
     MembershipChanged,
     ReserveId,
     TransferLeadership,
 )
-from raycons.selftest.simulation.members import VirtualMember
+from raycons.selftest.simulation.members import VirtualMember, VirtualProxy
 from raycons.selftest.simulation.nemesis.reconfiguration import Reconfigurer
-from raycons.selftest.simulation.proxies import VirtualProxy
 
 
 class LogReconfigurer(Reconfigurer[VirtualMember | VirtualProxy]):
@@ -55,14 +55,9 @@ class LogReconfigurer(Reconfigurer[VirtualMember | VirtualProxy]):
         return is_quorum_of_both_phases(member.committed_configuration, rest)
 
     def transfer(self) -> None:
-        """Transfer leadership to a random member."""
         _, configuration = self.latest_configuration()
-        targets = [0, *sorted(configuration.proposers)]
-        self.transfer_to(self.random.choice(targets))
-
-    def transfer_to(self, id: ReplicaId) -> None:
-        """Transfer leadership to a member; 0: to the most caught-up one."""
-        self._send_request(TransferLeadership(id), 0, self._ignore_result)
+        targets = [0, *sorted(configuration.proposers)]  # 0: the most caught-up one
+        self._send_request(TransferLeadership(self.random.choice(targets)), 0, ignore)
 
     def lose_synced_writes(self) -> VirtualMember | None:
         """Crash a voter, and remove data from its disk that it had reported as durable.
@@ -76,13 +71,13 @@ class LogReconfigurer(Reconfigurer[VirtualMember | VirtualProxy]):
         if not isinstance(member, VirtualMember):
             return None
         _, configuration = self.latest_configuration()
-        voting = configuration.electors | member.configuration.electors
+        voting = configuration.electors | member.mirror.configuration.electors
         others = [
             other
             for other in map(self._members.__getitem__, sorted(voting - {member.id}))
             if isinstance(other, VirtualMember)
         ]
-        if not all(other.holds_durably(member.reported_durable) for other in others):
+        if not all(other.mirror.holds(member.mirror.reported_durable) for other in others):
             return None
         forgotten = member.crash_and_lose_writes(self.random.randint(1, MAX_LOST_BATCHES))
         self.counts["batches forgotten"] += forgotten
@@ -96,7 +91,7 @@ class RoleReconfigurer(LogReconfigurer):
     def change_members(self) -> None:
         """Replace a lost member, or a random one if none is lost."""
         index, configuration = self.latest_configuration()
-        if not self._busy and self._may_change(index, configuration):
+        if not self.busy and self._may_change(index, configuration):
             self._send_request(ReserveId(), index, self._on_reserved)
 
     def _on_reserved(self, result: Any) -> None:
@@ -109,7 +104,7 @@ class RoleReconfigurer(LogReconfigurer):
         host = f"host-{successor.id}"
         add = AddLearner(successor.id, successor.nonce, host, replaces=before)
         self.counts[f"{successor.duty.name.lower()} succeeded"] += 1
-        self._send_request(add, result.configuration_index, self._ignore_result)
+        self._send_request(add, result.configuration_index, ignore)
 
     def _lost_voter(self, configuration: Configuration) -> ReplicaId:
         unsound = (id for id in sorted(configuration.ids) if not self._members[id].is_healthy)
@@ -118,7 +113,7 @@ class RoleReconfigurer(LogReconfigurer):
     def _choose_victim(self) -> VirtualMember | VirtualProxy | None:
         """See Reconfigurer; a role keeps at least one member, and two if they hold data."""
         _, configuration = self.latest_configuration()
-        if self._busy or not all(self._members[id].is_healthy for id in configuration.ids):
+        if self.busy or not all(self._members[id].is_healthy for id in configuration.ids):
             return None
         duty = self.random.choice([duty for duty in Duty if duty != Duty.ALL])
         playing = sorted(configuration.playing(duty))

@@ -8,17 +8,15 @@ configurations.
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Protocol
+from typing import Any
 
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.lab.simulation.environment.discovery import ListedProcess
-from raycons.lab.simulation.environment.disk import Disk
-from raycons.lab.simulation.environment.network import EndpointId, Network
+from raycons.lab.simulation.environment.network import EndpointId
 from raycons.lab.simulation.processes.clients import ClientProcess
 from raycons.lab.simulation.quorums import is_quorum_of_both_phases
-from raycons.lab.simulation.scenario import MAX_MEMBERS, Scenario
-from raycons.lab.simulation.world import World
+from raycons.lab.simulation.scenario import MAX_MEMBERS
+from raycons.runtime.client.claims.claim_handle import ignore
 from raycons.runtime.member.protocol import (
     Action,
     AddLearner,
@@ -26,53 +24,24 @@ from raycons.runtime.member.protocol import (
     RemoveReplica,
     ReserveId,
 )
+from raycons.selftest.simulation.group import Group, GroupMember
 
 ENDPOINT: EndpointId = -1000
 
 
-class ManagedMember(ListedProcess, Protocol):
-    """A member, as the reconfigurer sees it."""
-
-    nonce: int
-    disk: Disk
-    destroyed: bool
-
-    @property
-    def is_healthy(self) -> bool:
-        """Whether the member is in service and its disk undamaged."""
-
-    def start(self) -> None:
-        """Start the process with what its disk holds."""
-
-    def crash(self) -> None:
-        """Crash the process."""
-
-
-class Reconfigurer[M: ManagedMember](ClientProcess):
+class Reconfigurer[M: GroupMember](ClientProcess):
     """Sends one order at a time; `counts` counts how they ended."""
 
     order_timeout_s = 2.0
 
-    def __init__(
-        self,
-        world: World,
-        network: Network,
-        scenario: Scenario,
-        members: dict[ReplicaId, M],
-        build: Callable[..., M],
-    ) -> None:
-        super().__init__(ENDPOINT, world, network, scenario, members)
-        self._members = members
+    def __init__(self, group: Group, build: Callable[..., M]) -> None:
+        super().__init__(ENDPOINT, *group.for_clients)
+        self._members: dict[ReplicaId, M] = group.members
         self._build_joiner = build
-        self._busy = False
+        self.busy = False  # whether an order is in progress, which may still change the members
         self._resting = False
         self._removal_based_on: Index = -1  # the configuration from which the last removal started
         self.counts: Counter[str] = Counter()
-
-    @property
-    def busy(self) -> bool:
-        """Whether an order is in progress, which may still change the members."""
-        return self._busy
 
     def suspend(self) -> None:
         """Send no more orders until the faults have ended."""
@@ -110,10 +79,17 @@ class Reconfigurer[M: ManagedMember](ClientProcess):
 
     # --- orders -----------------------------------------------------------------------------------
 
+    def transfer(self) -> None:
+        """Transfer leadership to a random member, if the protocol has a leader."""
+
+    def lose_synced_writes(self) -> M | None:
+        """Make a voter's disk lose synced data, if the protocol has a leader that notices it."""
+        return None
+
     def change_members(self) -> None:
         """Add or remove a member; if a voter is lost, replace it before anything else."""
         index, configuration = self.latest_configuration()
-        if self._busy or not self._may_change(index, configuration):
+        if self.busy or not self._may_change(index, configuration):
             return
         present = sorted(configuration.ids)
         grows = len(present) < 3 or (len(present) < MAX_MEMBERS and self.random.random() < 0.5)
@@ -163,15 +139,15 @@ class Reconfigurer[M: ManagedMember](ClientProcess):
         settled = not configuration.joint and self._removal_based_on < index
         members = [self._members[id] for id in configuration.ids]
         sound = all(member.is_healthy for member in members)
-        if self._busy or not spare or not (settled and sound):
+        if self.busy or not spare or not (settled and sound):
             return None
         victim = self._members[self.random.choice(spare)]
         return victim if self._can_be_lost(victim) else None
 
     def _send_request(self, action: Action, based_on: Index, then: Callable[[Any], None]) -> None:
-        if self._busy or self._resting or not self.running:
+        if self.busy or self._resting or not self.running:
             return
-        self._busy = True
+        self.busy = True
         self.world.log_event("order", action, f"based on {based_on}")
         self.core.change_members(
             action,
@@ -182,16 +158,13 @@ class Reconfigurer[M: ManagedMember](ClientProcess):
         self.end_turn()
 
     def _action_ended(self, action: Action, then: Callable[[Any], None], result: Any) -> None:
-        self._busy = False
+        self.busy = False
         self.world.log_event("told", action, "->", result)
         name = type(action).__name__
         ending = "done" if isinstance(result, MembershipChanged) else type(result).__name__
         self.counts[f"{name} {ending}"] += 1
         # The core is still handling an event, and cannot accept another order before it returns.
         self.world.after(0.0, then, result)
-
-    def _ignore_result(self, result: Any) -> None:
-        pass
 
     def _on_reserved(self, result: Any) -> None:
         if not isinstance(result, MembershipChanged):
@@ -204,7 +177,7 @@ class Reconfigurer[M: ManagedMember](ClientProcess):
         if voter and not replaces and configuration.voters and self.random.random() < 0.4:
             replaces = self.random.choice(sorted(configuration.voters))
         add = AddLearner(member.id, member.nonce, f"host-{member.id}", voter, replaces)
-        self._send_request(add, self._base_configuration(result, index), self._ignore_result)
+        self._send_request(add, self._base_configuration(result, index), ignore)
 
     def _on_removed(self, id: ReplicaId, result: Any) -> None:
         if isinstance(result, MembershipChanged):

@@ -217,8 +217,7 @@ class ObjectRun(LogRun):
         )
 
     def _create_client(self, id: int) -> WorkloadClient:
-        process = id, self.world, self.network, self.scenario, self.members
-        return ObjectClient(self.model, self.events, self._deadly_at, *process)
+        return ObjectClient(self.model, self.events, self._deadly_at, id, *self.group.for_clients)
 
     def _make_unwatched_machine(self, state: State) -> SessionTable:
         return JournalingMachine(state, self.scenario.key_value).with_sessions()

@@ -4,10 +4,7 @@ tasks          coroutines that run in virtual time
 calls          requests that are lost, late or repeated
 databases      participants, with prepared transactions of other programs among their own
 records        the cluster's records of transactions
-scenario       draws the settings of a seed
-commits        executes the requests of the shipped coordinator
 coordinators   processes that run transactions
 resolvers      processes that finish the transactions of dead coordinators
-faults         injects the faults
-run            one seed, and its final checks
+run            one seed: its faults, and the final checks
 """

@@ -1,11 +1,14 @@
 """Requests to databases and to the cluster, which may be lost, late or carried out twice."""
 
+from collections import Counter
 from collections.abc import Callable
 from random import Random
-from typing import Protocol
+from typing import NamedTuple
 
 from raycons.lab.simulation.environment.network import NetworkConditions
 from raycons.lab.simulation.world import World
+from raycons.selftest.simulation.transactions.databases import Database
+from raycons.selftest.simulation.transactions.records import DecisionStore
 from raycons.selftest.simulation.transactions.tasks import Pause
 
 LATE_S = 6.0  # the longest that a late request is under way
@@ -19,12 +22,6 @@ class NotSent(Exception):
     """The request was certainly not carried out."""
 
 
-class Server(Protocol):
-    """Where requests are carried out."""
-
-    away_until: float  # it answers nobody before
-
-
 class FaultyRpc:
     """The way to all places."""
 
@@ -34,7 +31,9 @@ class FaultyRpc:
         self._world = world
         self._random: Random = world.random("calls")
 
-    async def call[T](self, place: Server, action: Callable[[], T], timeout_s: float) -> T:
+    async def call[T](
+        self, place: Database | DecisionStore, action: Callable[[], T], timeout_s: float
+    ) -> T:
         """Carry out `action` at `place`, and return its result.
 
         Raises NotSent or NoAnswer. The action can still happen after that, or after the crash of
@@ -68,3 +67,13 @@ class FaultyRpc:
 
     def _latency_s(self) -> float:
         return self.weather.delay_s + self._random.expovariate(1.0) * self.weather.jitter_s
+
+
+class Environment(NamedTuple):
+    """What the coordinators and resolvers of a run share."""
+
+    world: World
+    calls: FaultyRpc
+    records: DecisionStore
+    databases: dict[str, Database]  # by address
+    events: Counter[str]

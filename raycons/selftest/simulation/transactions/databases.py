@@ -40,9 +40,7 @@ class Database:
         self._events = events
         self._working: set[str] = set()  # the sessions that have written
         self.returned: set[str] = set()  # prepared again after their end
-        self._unsent: list[
-            FinishedTransaction
-        ] = []  # the last ends, which a standby may not have received
+        self._unsent: list[FinishedTransaction] = []  # the last ends, which a standby may lack
 
     # --- the user's transaction -------------------------------------------------------------------
 

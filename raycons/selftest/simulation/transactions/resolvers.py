@@ -1,14 +1,12 @@
 """Finishes what coordinators have left, as `features/transactions/resolver.py` does."""
 
-from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable
 from contextlib import suppress
 
 from raycons.consensus.commitment.attention import Attention
 from raycons.consensus.commitment.names import CoordinatorId
 from raycons.consensus.commitment.recovery import Close, FinishPrepared, Settle, Step, Survey
-from raycons.lab.simulation.world import World
-from raycons.selftest.simulation.transactions.calls import FaultyRpc, NoAnswer, NotSent
+from raycons.selftest.simulation.transactions.calls import Environment, NoAnswer, NotSent
 from raycons.selftest.simulation.transactions.databases import CLUSTER, Database
 from raycons.selftest.simulation.transactions.records import DecisionStore
 from raycons.selftest.simulation.transactions.tasks import Pause, Process
@@ -21,22 +19,10 @@ DELAY_PROBABILITY = 0.3  # how often it is slow when it competes with a living c
 class ResolverProcess(Process):
     """Surveys all open transactions again and again."""
 
-    def __init__(
-        self,
-        number: int,
-        world: World,
-        calls: FaultyRpc,
-        records: DecisionStore,
-        databases: Sequence[Database],
-        events: Counter[str],
-    ) -> None:
+    def __init__(self, number: int, environment: Environment) -> None:
+        world, self._calls, self._records, self._databases, self._events = environment
         super().__init__(world)
-        self._calls = calls
-        self._records = records
-        self._databases = {database.address: database for database in databases}
-        self._events = events
         self._random = world.random(f"resolver {number}")
-        self._attention = Attention(world.now)
         self._living: set[CoordinatorId] = set()
 
     def begin(self) -> None:
@@ -51,35 +37,34 @@ class ResolverProcess(Process):
                 await self._resolve_once()
             await Pause(ROUND_S)
 
+    async def _call[T](self, place: Database | DecisionStore, action: Callable[[], T]) -> T:
+        return await self._calls.call(place, action, ANSWER_TIMEOUT_S)
+
     async def _resolve_once(self) -> None:
-        call, records = self._calls.call, self._records
-        living = await call(records, records.live_coordinators, ANSWER_TIMEOUT_S)
+        call, records = self._call, self._records
+        living = await call(records, records.live_coordinators)
         if living != self._living:
             self._living = living
             self._attention.event(self.world.now)
-        open = await call(records, lambda: dict(records.open), ANSWER_TIMEOUT_S)
+        open = await call(records, lambda: dict(records.open))
         survey = Survey(CLUSTER, self._databases, open)
         chosen = self._attention.choose(self.world.now, self._databases, open.values())
         self._events["databases left alone"] += len(self._databases) - len(chosen)
         for address in sorted(chosen):
             database = self._databases[address]
             try:
-                survey.listed(
-                    address, await call(database, database.list_prepared, ANSWER_TIMEOUT_S)
-                )
+                survey.listed(address, await call(database, database.list_prepared))
             except NoAnswer, NotSent:
                 self._events["databases that did not list"] += 1
         undecided = survey.undecided()
         if undecided:
-            decisions = await call(records, lambda: records.decisions(undecided), ANSWER_TIMEOUT_S)
-            survey.decided(
-                decisions, await call(records, records.live_coordinators, ANSWER_TIMEOUT_S)
-            )
+            decisions = await call(records, lambda: records.decisions(undecided))
+            survey.decided(decisions, await call(records, records.live_coordinators))
         self._attention.surveyed(self.world.now, survey)
         for step in survey.steps():
             await self._execute(survey, step)
         still_open = {each.id for each in survey.transactions()}
-        await call(records, lambda: records.forget(still_open), ANSWER_TIMEOUT_S)
+        await call(records, lambda: records.forget(still_open))
 
     async def _execute(self, survey: Survey, step: Step) -> None:
         records = self._records
@@ -87,9 +72,7 @@ class ResolverProcess(Process):
             case Settle(id):
                 if self._random.random() < DELAY_PROBABILITY:
                     await Pause(self._random.uniform(0.0, ANSWER_TIMEOUT_S))
-                outcome = await self._calls.call(
-                    records, lambda: records.abort_if_undecided(id), ANSWER_TIMEOUT_S
-                )
+                outcome = await self._call(records, lambda: records.abort_if_undecided(id))
                 self._events[f"settled with {outcome}"] += 1
                 for following in survey.settled(id, outcome):
                     await self._execute(survey, following)
@@ -97,8 +80,6 @@ class ResolverProcess(Process):
                 database = self._databases[address]
                 self._events[f"resolver finishes with {outcome}"] += 1
                 with suppress(NoAnswer, NotSent):  # the next round tries again
-                    await self._calls.call(
-                        database, lambda: database.finish(name, outcome), ANSWER_TIMEOUT_S
-                    )
+                    await self._call(database, lambda: database.finish(name, outcome))
             case Close(ids):
-                await self._calls.call(records, lambda: records.close(ids), ANSWER_TIMEOUT_S)
+                await self._call(records, lambda: records.close(ids))
