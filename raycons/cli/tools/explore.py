@@ -29,9 +29,9 @@ from raycons.selftest.atomic_commit.protocols import (
     analyze_protocol,
 )
 from raycons.selftest.atomic_commit.verdict import Verdict
+from raycons.selftest.model_checking.charts import chart_of
 from raycons.selftest.model_checking.explorer import explore
 from raycons.selftest.model_checking.synod import SynodStateSpace
-from raycons.selftest.model_checking.synod_chart import chart_of
 from raycons.selftest.mutants.synod import all_synod_mutants, find_synod_mutant
 
 MAX_STATES = 5_000_000

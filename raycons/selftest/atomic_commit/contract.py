@@ -40,6 +40,16 @@ class Message(msgspec.Struct, frozen=True):
         )
 
 
+class Prepare(Message, frozen=True):
+    """Coordinator to participant: make sure that you can commit, and vote."""
+
+
+class Ended(Message, frozen=True):
+    """To a participant: how the transaction has ended."""
+
+    outcome: TransactionState
+
+
 def _format_field(value: object) -> str:
     if isinstance(value, frozenset):
         return ", ".join(sorted(map(str, value))) or "nothing"
@@ -84,9 +94,16 @@ class Role(msgspec.Struct, frozen=True):
 class CoordinatorRole(Role, frozen=True):
     """The coordinator, which starts the protocol."""
 
+    participants: tuple[ActorName, ...] = ()
+
     def start(self) -> Step:
         """Ask all participants to prepare."""
-        raise NotImplementedError
+        return Step(self, to_all(self.participants, Prepare()))
+
+
+def to_all(names: tuple[ActorName, ...], message: Message) -> tuple[tuple[ActorName, Message], ...]:
+    """The `sends` of a step that sends one message to several actors."""
+    return tuple((name, message) for name in names)
 
 
 def all_except(participants: tuple[ActorName, ...], name: ActorName) -> tuple[ActorName, ...]:

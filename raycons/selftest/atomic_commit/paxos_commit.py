@@ -26,11 +26,14 @@ from raycons.selftest.atomic_commit.contract import (
     COORDINATOR,
     ActorName,
     CoordinatorRole,
+    Ended,
     Message,
+    Prepare,
     Role,
     Step,
     TransactionState,
     all_except,
+    to_all,
 )
 
 
@@ -46,10 +49,6 @@ class Vote(NamedTuple):
 
 
 Votes = frozenset[Vote]
-
-
-class Prepare(Message, frozen=True):
-    """Coordinator to participant: make sure that you can commit, and vote."""
 
 
 class Accept(Message, frozen=True):
@@ -77,12 +76,6 @@ class Promise(Message, frozen=True):
 
     ballot: int
     votes: Votes  # those that the acceptor has accepted so far
-
-
-class Ended(Message, frozen=True):
-    """To a participant: how the transaction has ended."""
-
-    outcome: TransactionState
 
 
 class Acceptor(Role, frozen=True):
@@ -113,13 +106,8 @@ class Acceptor(Role, frozen=True):
 class Coordinator(CoordinatorRole, frozen=True):
     """The leader of ballot 0, in which each participant proposes its own vote."""
 
-    participants: tuple[ActorName, ...] = ()
     acceptors: tuple[ActorName, ...] = ()
     accepted: frozenset[ActorName] = frozenset()  # the acceptors that have accepted all votes
-
-    def start(self) -> Step:
-        """Ask all participants to prepare."""
-        return Step(self, tuple((name, Prepare()) for name in self.participants))
 
     def receive(self, source: ActorName, message: Message) -> Step | None:
         """Decide when a majority of acceptors has accepted all votes."""
@@ -130,7 +118,7 @@ class Coordinator(CoordinatorRole, frozen=True):
             return Step(replace(self, accepted=accepted))
         # No write is needed: the acceptors hold the decision.
         outcome = outcome_of(message.votes)
-        told = tuple((name, Ended(outcome)) for name in self.participants)
+        told = to_all(self.participants, Ended(outcome))
         return Step(replace(self, stage=outcome, accepted=frozenset()), told)
 
 
@@ -140,9 +128,7 @@ class Participant(Role, frozen=True):
     others: tuple[ActorName, ...] = ()  # the other participants
     acceptors: tuple[ActorName, ...] = ()
     ballot: int = 0  # that it leads; 0 for none
-    promises: frozenset[tuple[ActorName, Votes]] = (
-        frozenset()
-    )  # the answers in its ballot, and by whom
+    promises: frozenset[tuple[ActorName, Votes]] = frozenset()  # in its ballot, by acceptor
     accepted: frozenset[ActorName] = frozenset()  # the acceptors of what it proposed in its ballot
 
     def receive(self, source: ActorName, message: Message) -> Step | None:
@@ -161,7 +147,7 @@ class Participant(Role, frozen=True):
     def _vote(self, stage: TransactionState) -> Step:
         vote = Vote(self.name, 0, stage is TransactionState.PREPARED)
         accept = Accept(0, frozenset({vote}))
-        sends = tuple((name, accept) for name in self.acceptors)
+        sends = to_all(self.acceptors, accept)
         return Step(replace(self, stage=stage), sends, forced=True)
 
     def on_timeout(self, unreachable: frozenset[ActorName]) -> Step | None:
@@ -175,7 +161,7 @@ class Participant(Role, frozen=True):
         if self.stage is not TransactionState.PREPARED:
             return None
         leading = replace(self, ballot=term, promises=frozenset(), accepted=frozenset())
-        return Step(leading, tuple((name, Ask(term)) for name in self.acceptors))
+        return Step(leading, to_all(self.acceptors, Ask(term)))
 
     def _on_promise(self, source: ActorName, votes: Votes) -> Step | None:
         if is_majority(dict(self.promises), self.acceptors):
@@ -189,14 +175,14 @@ class Participant(Role, frozen=True):
             for name in (self.name, *self.others)
         )
         accept = Accept(self.ballot, proposed)
-        return Step(heard, tuple((name, accept) for name in self.acceptors))
+        return Step(heard, to_all(self.acceptors, accept))
 
     def _on_accepted(self, source: ActorName, votes: Votes) -> Step:
         heard = replace(self, accepted=self.accepted | {source})
         if not is_majority(heard.accepted, self.acceptors):
             return Step(heard)
         outcome = outcome_of(votes)
-        told = tuple((name, Ended(outcome)) for name in self.others)
+        told = to_all(self.others, Ended(outcome))
         return Step(self._with_outcome(outcome), told, forced=True)
 
     def _with_outcome(self, stage: TransactionState) -> Participant:

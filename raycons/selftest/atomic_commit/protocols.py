@@ -10,12 +10,8 @@ from raycons.selftest.atomic_commit import paxos_commit, three_phase, two_phase
 from raycons.selftest.atomic_commit.contract import Role
 from raycons.selftest.atomic_commit.costs import Costs, costs_of
 from raycons.selftest.atomic_commit.state_space import CommitStateSpace, FailureModel
-from raycons.selftest.atomic_commit.verdict import (
-    MAX_STATES,
-    Verdict,
-    chart_of,
-    check_all_states,
-)
+from raycons.selftest.atomic_commit.verdict import Verdict, chart_of, check_all_states
+from raycons.selftest.model_checking.explorer import MAX_STATES
 
 PARTICIPANTS = ("p1", "p2")
 ACCEPTORS = ("a1", "a2", "a3")

@@ -20,8 +20,8 @@ from raycons.selftest.atomic_commit.contract import (
     Step,
     TransactionState,
 )
-from raycons.selftest.atomic_commit.symmetry import SentMessage, SymmetryReduction, set_bits
-from raycons.selftest.model_checking.interning import Interner
+from raycons.selftest.atomic_commit.symmetry import SentMessage, SymmetryReduction
+from raycons.selftest.model_checking.explorer import Interner, set_bits
 
 
 class PartitionState(enum.IntEnum):
@@ -140,22 +140,16 @@ class CommitStateSpace:
                 yield from self._local_steps(state, place)
         yield from self._failure_steps(state)
 
-    def unreachable(self, state: CommitState, name: ActorName) -> frozenset[ActorName]:
-        """The actors from which a message cannot arrive now."""
+    def _across_partition(self, state: CommitState, name: ActorName) -> list[ActorName]:
         if state.network is not PartitionState.CUT:
-            return state.crashed
+            return []
         inside = name in self.faults.cut_off
-        return state.crashed | {
-            other for other in self.actors if (other in self.faults.cut_off) != inside
-        }
+        return [other for other in self.actors if (other in self.faults.cut_off) != inside]
 
     def _delivery_steps(self, state: CommitState, place: int) -> Iterator[tuple[str, CommitState]]:
         waiting = state.sent & self._to[place]
-        if state.network is PartitionState.CUT:
-            inside = self.actors[place] in self.faults.cut_off
-            for other, name in enumerate(self.actors):
-                if (name in self.faults.cut_off) != inside:
-                    waiting &= ~self._from[other]
+        for name in self._across_partition(state, self.actors[place]):
+            waiting &= ~self._from[self._places[name]]
         role = state.roles[place]
         for number in set_bits(waiting):
             move = self._receive(place, role, number)
@@ -174,7 +168,7 @@ class CommitStateSpace:
         role = self._states.values[state.roles[place]]
         if role.stage.is_final:
             return
-        away = self.unreachable(state, role.name)
+        away = state.crashed.union(self._across_partition(state, role.name))
         step = role.on_timeout(away)
         if step is not None:
             yield f"{role.name} stops waiting", self._apply_step(state, place, step)

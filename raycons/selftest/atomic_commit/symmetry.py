@@ -1,13 +1,12 @@
 """Recognizes states that differ only in the names of actors, so that the explorer visits one."""
 
-from collections.abc import Iterator
 from itertools import permutations, product
 from typing import Any, NamedTuple
 
 import msgspec
 
 from raycons.selftest.atomic_commit.contract import ActorName, Message, Role
-from raycons.selftest.model_checking.interning import Interner
+from raycons.selftest.model_checking.explorer import Interner, set_bits
 
 
 class SentMessage(NamedTuple):
@@ -107,15 +106,3 @@ def rename_actors(value: Any, names: dict[ActorName, ActorName]) -> Any:
         case str():
             return names.get(value, value)
     return value
-
-
-def set_bits(mask: int) -> Iterator[int]:
-    """The numbers of the bits that are set, from the lowest.
-
-    >>> list(set_bits(0b1101))
-    [0, 2, 3]
-    """
-    while mask:
-        lowest = mask & -mask
-        mask ^= lowest
-        yield lowest.bit_length() - 1

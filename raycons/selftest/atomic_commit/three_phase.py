@@ -24,22 +24,16 @@ from raycons.selftest.atomic_commit.contract import (
     COORDINATOR,
     ActorName,
     CoordinatorRole,
+    Ended,
     Message,
+    Prepare,
     Role,
     Step,
     TransactionState,
     all_except,
+    to_all,
 )
-
-
-class Prepare(Message, frozen=True):
-    """Coordinator to participant: make sure that you can commit, and vote."""
-
-
-class Vote(Message, frozen=True):
-    """Participant to coordinator: the answer to `Prepare`."""
-
-    yes: bool  # it can commit, and will not abort on its own any more
+from raycons.selftest.atomic_commit.two_phase import Vote
 
 
 class Move(Message, frozen=True):
@@ -55,23 +49,10 @@ class Moved(Message, frozen=True):
     term: int  # of the `Move`
 
 
-class Ended(Message, frozen=True):
-    """To a participant: how the transaction has ended."""
-
-    outcome: TransactionState
-
-
 class Coordinator(CoordinatorRole, frozen=True):
     """Collects the votes, announces that all are yes, and then commits."""
 
-    participants: tuple[ActorName, ...] = ()
-    answers: frozenset[ActorName] = (
-        frozenset()
-    )  # those that voted yes, or, in the next phase, moved
-
-    def start(self) -> Step:
-        """Ask all participants to prepare."""
-        return Step(self, tuple((name, Prepare()) for name in self.participants))
+    answers: frozenset[ActorName] = frozenset()  # those that voted yes, or later moved
 
     def receive(self, source: ActorName, message: Message) -> Step | None:
         """Count the votes, then those that have moved."""
@@ -104,10 +85,10 @@ class Coordinator(CoordinatorRole, frozen=True):
     def _pre_commit(self) -> Step:
         move = Move(TransactionState.PRECOMMITTED, 0)
         moved = replace(self, stage=TransactionState.PRECOMMITTED, answers=frozenset())
-        return Step(moved, tuple((name, move) for name in self.participants), forced=True)
+        return Step(moved, to_all(self.participants, move), forced=True)
 
     def _decide(self, outcome: TransactionState) -> Step:
-        told = tuple((name, Ended(outcome)) for name in self.participants)
+        told = to_all(self.participants, Ended(outcome))
         return Step(replace(self, stage=outcome, answers=frozenset()), told, forced=True)
 
 
@@ -159,12 +140,12 @@ class Participant(Role, frozen=True):
         if self.coordinator not in unreachable:
             return None
         leading = replace(self, coordinator=self.name, term=term, moved=frozenset())
-        return Step(leading, tuple((name, Move(self.stage, term)) for name in self.others))
+        return Step(leading, to_all(self.others, Move(self.stage, term)))
 
     def _decide(self, outcome: TransactionState) -> Step:
         # The others wait for the coordinator, so a participant in its place has to tell them.
         listeners = self.others if self.coordinator == self.name else ()
-        told = tuple((name, Ended(outcome)) for name in listeners)
+        told = to_all(listeners, Ended(outcome))
         return Step(self._with_outcome(outcome), told, forced=True)
 
     def _with_outcome(self, outcome: TransactionState) -> Participant:

@@ -19,28 +19,21 @@ from raycons.selftest.atomic_commit.contract import (
     COORDINATOR,
     ActorName,
     CoordinatorRole,
+    Ended,
     Message,
+    Prepare,
     Role,
     Step,
     TransactionState,
     all_except,
+    to_all,
 )
-
-
-class Prepare(Message, frozen=True):
-    """Coordinator to participant: make sure that you can commit, and vote."""
 
 
 class Vote(Message, frozen=True):
     """Participant to coordinator: the answer to `Prepare`."""
 
     yes: bool  # it can commit, and will not abort on its own any more
-
-
-class Ended(Message, frozen=True):
-    """To a participant: how the transaction has ended."""
-
-    outcome: TransactionState
 
 
 class Ask(Message, frozen=True):
@@ -50,12 +43,7 @@ class Ask(Message, frozen=True):
 class Coordinator(CoordinatorRole, frozen=True):
     """Collects the votes, and decides."""
 
-    participants: tuple[ActorName, ...] = ()
     yes: frozenset[ActorName] = frozenset()  # those that can commit
-
-    def start(self) -> Step:
-        """Ask all participants to prepare."""
-        return Step(self, tuple((name, Prepare()) for name in self.participants))
 
     def receive(self, source: ActorName, message: Message) -> Step | None:
         """Count the votes."""
@@ -74,7 +62,7 @@ class Coordinator(CoordinatorRole, frozen=True):
 
     def _decide(self, outcome: TransactionState) -> Step:
         # Once a participant has heard the decision, it must survive a crash of the coordinator.
-        told = tuple((name, Ended(outcome)) for name in self.participants)
+        told = to_all(self.participants, Ended(outcome))
         return Step(replace(self, stage=outcome, yes=frozenset()), told, forced=True)
 
 
@@ -94,7 +82,7 @@ class Participant(Role, frozen=True):
             case Ask() if self.stage is not TransactionState.PREPARED:
                 # Without the vote of this participant the coordinator cannot commit.
                 outcome = self.stage if self.stage.is_final else TransactionState.ABORTED
-                told = tuple((name, Ended(outcome)) for name in self.others)
+                told = to_all(self.others, Ended(outcome))
                 return Step(replace(self, stage=outcome), told)
         return None
 
@@ -109,7 +97,7 @@ class Participant(Role, frozen=True):
     def take_over(self, term: int, unreachable: frozenset[ActorName]) -> Step | None:
         """Ask the others; it may not decide."""
         if self.stage is TransactionState.PREPARED:
-            return Step(self, tuple((name, Ask()) for name in self.others))
+            return Step(self, to_all(self.others, Ask()))
         return None
 
 

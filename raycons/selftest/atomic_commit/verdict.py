@@ -1,7 +1,5 @@
 """What all orders of events show of an atomic commit protocol: who is blocked, and what breaks."""
 
-from collections.abc import Callable
-
 import msgspec
 
 from raycons.charts.chart import Chart
@@ -13,9 +11,12 @@ from raycons.selftest.atomic_commit.state_space import (
     PartitionState,
 )
 from raycons.selftest.model_checking.charts import events_of
-from raycons.selftest.model_checking.state_graph import StepPath, build_state_graph, find_path
-
-MAX_STATES = 5_000_000
+from raycons.selftest.model_checking.explorer import (
+    MAX_STATES,
+    StepPath,
+    build_state_graph,
+    find_path,
+)
 
 
 class Verdict(msgspec.Struct, frozen=True):
@@ -74,14 +75,10 @@ def undecided_participants(scope: CommitStateSpace, state: CommitState) -> list[
 def blocked_participants(scope: CommitStateSpace, state: CommitState) -> list[ActorName]:
     """The participants that can never decide."""
 
-    def decides(name: ActorName) -> Callable[[CommitState], bool]:
-        return lambda later: scope.stage(later, name).is_final
+    def can_decide(name: ActorName) -> bool:
+        return find_path(scope, state, lambda later: scope.stage(later, name).is_final) is not None
 
-    return [
-        name
-        for name in undecided_participants(scope, state)
-        if find_path(scope, state, decides(name)) is None
-    ]
+    return [name for name in undecided_participants(scope, state) if not can_decide(name)]
 
 
 def path_to(scope: CommitStateSpace, state: CommitState) -> StepPath[CommitState]:

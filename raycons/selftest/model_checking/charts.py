@@ -5,7 +5,9 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
+from raycons.charts.chart import Chart
 from raycons.charts.events import Event, Kind
+from raycons.selftest.model_checking.explorer import Exploration, StateSpace
 
 _ARRIVAL = re.compile(r"(\w+) -> (\w+): (.*)")
 STEP_S = 0.001  # the explorer has no time, but a chart needs one
@@ -13,17 +15,11 @@ RESTARTS = ", which crashes"  # in the text of an arrival: the receiver crashes,
 _KINDS = {"crashes": Kind.CRASHED, "is cut off": Kind.CUT, "is connected again": Kind.HEALED}
 
 
-class DrawableStateSpace[State](Protocol):
+class DrawableStateSpace[State](StateSpace[State], Protocol):
     """A scope whose steps can be drawn.
 
     The text of an arrival is "p1 -> a1: what"; that of any other step begins with an actor's name.
     """
-
-    def initial(self) -> State:
-        """The first state."""
-
-    def successors(self, state: State) -> Iterable[tuple[str, State]]:
-        """Each possible next step, in words, with the state that it leads to."""
 
     def messages_sent_between(self, before: State, after: State) -> list[str]:
         """The texts of the messages that were sent between two states."""
@@ -71,6 +67,18 @@ def events_of[State](
             events.append(Event(at_s, events[-1].actor, Kind.RESTARTED))
         state = after
     return events
+
+
+def chart_of[State](found: Exploration, scope: DrawableStateSpace[State]) -> Chart:
+    """A counterexample of single-decree Paxos, without the messages that never arrive.
+
+    `scope` is the explored one, with the same mistake planted.
+    """
+    events = events_of(found.story, scope)
+    names = sorted({event.actor for event in events}, key=lambda name: (name[0] != "p", name))
+    if found.broken is not None and events:
+        events.append(Event(events[-1].at_s, events[-1].actor, Kind.CHOSEN, found.broken))
+    return Chart(events, names, title=found.broken or "nothing is broken")
 
 
 def _parse_step(words: str) -> tuple[str, str, str]:

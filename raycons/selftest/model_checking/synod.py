@@ -31,7 +31,7 @@ from raycons.consensus.paxos.synod import (
 )
 from raycons.consensus.quorum import AcceptorId, Majority, QuorumSystem
 from raycons.errors import BadArgument
-from raycons.selftest.model_checking.interning import Interner
+from raycons.selftest.model_checking.explorer import Interner, set_bits
 
 FIRST_PROPOSER: ProposerId = 11  # so that no acceptor has the number of a proposer
 MAX_ACCEPTORS = FIRST_PROPOSER - 1
@@ -152,11 +152,8 @@ class SynodStateSpace:
                 sends = self._sent_messages(id, proposer.propose(b"%d" % id, 0.0))
                 after = self._proposer_states.intern(proposer.state)
                 ballot = proposer.state.ballot
-                move = _Transition(
-                    after,
-                    sends,
-                    f"{_actor_name(id)} begins ballot {ballot.round}.{ballot.proposer}",
-                )
+                words = f"{_actor_name(id)} begins ballot {ballot.round}.{ballot.proposer}"
+                move = _Transition(after, sends, words)
             self._begun[place, role] = move
         return self._begun[place, role]
 
@@ -183,14 +180,10 @@ class SynodStateSpace:
 
     def _receive(self, role: int, message: Message) -> list[_Transition]:
         proposer = self._proposer(message.target, self._proposer_states.values[role])
-        sends = self._sent_messages(
-            message.target, proposer.receive(message.source, message.what, 0.0)
-        )
-        return [
-            _Transition(
-                self._proposer_states.intern(proposer.state), sends, _describe_message(message)
-            )
-        ]
+        effects = proposer.receive(message.source, message.what, 0.0)
+        sends = self._sent_messages(message.target, effects)
+        after = self._proposer_states.intern(proposer.state)
+        return [_Transition(after, sends, _describe_message(message))]
 
     def _acceptor_steps(self, role: int, message: Message) -> list[_Transition]:
         acceptor = Acceptor((), self._acceptor_states.values[role])
@@ -222,11 +215,10 @@ class SynodStateSpace:
 
     def messages_sent_between(self, before: SynodState, after: SynodState) -> list[str]:
         """Descriptions of the messages that were sent between two states."""
-        return [
-            _describe_message(message)
-            for number, message in enumerate(self._messages.values)
-            if (after.sent & ~before.sent) >> number & 1
-        ]
+        return [*map(_describe_message, self._messages_in(after.sent & ~before.sent))]
+
+    def _messages_in(self, bits: int) -> list[Message]:
+        return [self._messages.values[number] for number in set_bits(bits)]
 
     # --- equal states -----------------------------------------------------------------------------
 
@@ -271,8 +263,7 @@ class SynodStateSpace:
             known.append((promised, id in state.accepted))
         said = frozenset(
             (max(source, target), source == id, what)
-            for number, (source, target, what) in enumerate(self._messages.values)
-            if messages >> number & 1
+            for source, target, what in self._messages_in(messages)
         )
         return acceptor, said, tuple(known)
 
@@ -290,9 +281,8 @@ class SynodStateSpace:
 
     def _check_safety(self, votes: int, proposers: tuple[int, ...]) -> str | None:
         holders: dict[Proposal, set[AcceptorId]] = {}
-        for number, message in enumerate(self._messages.values):
-            if votes >> number & 1:
-                holders.setdefault(message.what.proposal, set()).add(message.source)
+        for message in self._messages_in(votes):
+            holders.setdefault(message.what.proposal, set()).add(message.source)
         chosen = {proposal.value for proposal, who in holders.items() if self._quorums.chooses(who)}
         if len(chosen) > 1:
             return f"{sorted(chosen)} are both chosen"

@@ -26,9 +26,9 @@ from raycons.consensus.paxos.synod import (
 )
 from raycons.consensus.quorum import Majority, Weighted
 from raycons.errors import BadArgument
+from raycons.selftest.model_checking.charts import chart_of
 from raycons.selftest.model_checking.explorer import explore
 from raycons.selftest.model_checking.synod import SynodStateSpace
-from raycons.selftest.model_checking.synod_chart import chart_of
 from raycons.selftest.mutants.synod import SynodMutant, all_synod_mutants, find_synod_mutant
 
 THREE = Majority({1, 2, 3})
