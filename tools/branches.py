@@ -53,7 +53,7 @@ def pause_for_planted_bugs(coverage: Coverage, monkeypatch: pytest.MonkeyPatch) 
     def enter(patch: Patch) -> Patch:
         if Coverage.current() is coverage:
             coverage.stop()
-            patch._undo.callback(coverage.start)
+            patch.callback(coverage.start)
         return patch
 
     monkeypatch.setattr(Patch, "__enter__", enter)

@@ -22,21 +22,22 @@ from raycons.runtime.state_machines.kv.queues.table import QueueTable
 from raycons.selftest.mutants.patch import Patch
 from raycons.selftest.mutants.registry import mutant
 
+LOCKS = LockScenario(
+    clients=3,
+    hands=2,
+    locks=1,
+    ttl_s=2.0,
+    hold_s=0.3,
+    recent_bytes=2000,
+    keep_revisions=50,
+    rates={"client-crash": 0.5, "client-pause": 0.5},
+)
+
 # --- leases ---------------------------------------------------------------------------------------
 
 
 def contended_locks(drawn: Scenario) -> Scenario:
     """Clients that want the same few locks, crash, pause and are disconnected."""
-    sharing = LockScenario(
-        clients=3,
-        hands=2,
-        locks=1,
-        ttl_s=2.0,
-        hold_s=0.3,
-        recent_bytes=2000,
-        keep_revisions=50,
-        rates={"client-crash": 0.5, "client-pause": 0.5},
-    )
     return replace(
         drawn,
         voters=3,
@@ -45,24 +46,20 @@ def contended_locks(drawn: Scenario) -> Scenario:
         concurrency=1,
         think_s=0.1,
         rates={"crash": 0.3, "partition": 0.4, "reset": 2.0, "tear": 0.3, "transfer": 0.3},
-        sharing=sharing,
+        sharing=LOCKS,
     )
 
 
 def shared_queue(drawn: Scenario) -> Scenario:
     """Clients that also share a queue."""
-    world = contended_locks(drawn)
-    assert world.sharing is not None
-    return replace(world, sharing=replace(world.sharing, queues=True))
+    return replace(contended_locks(drawn), sharing=replace(LOCKS, queues=True))
 
 
 def locks_with_delays(drawn: Scenario) -> Scenario:
     """The same, with short leases, slow commits and slow answers."""
-    world = contended_locks(drawn)
-    assert world.sharing is not None
     return replace(
-        world,
-        sharing=replace(world.sharing, ttl_s=0.6),
+        contended_locks(drawn),
+        sharing=replace(LOCKS, ttl_s=0.6),
         rates={"clog": 2.0, "slow-disk": 1.0, "stalled-disk": 1.0, "partition": 0.3},
     )
 
@@ -83,11 +80,9 @@ def slow_watches(drawn: Scenario) -> Scenario:
 
 def watches_with_lagging_states(drawn: Scenario) -> Scenario:
     """The same, with new leaders whose state is older than what the last one reported."""
-    world = slow_watches(drawn)
-    assert world.sharing is not None
     return replace(
-        world,
-        sharing=replace(world.sharing, hold_s=0.005),
+        slow_watches(drawn),
+        sharing=replace(LOCKS, hold_s=0.005),
         rates={"transfer": 3.0, "tear": 0.5, "reset": 1.0},
         bends={"late-apply": 0.8},
     )

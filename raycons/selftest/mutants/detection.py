@@ -118,10 +118,7 @@ def run_campaigns(
     return MutationReport(campaigns, seeds, seconds, results)
 
 
-Task = tuple[str, int, int, float]
-
-
-def _run_task(task: Task) -> Detection | None:
+def _run_task(task: tuple[str, int, int, float]) -> Detection | None:
     name, first_seed, seeds, seconds = task
     return run_campaign(find(name), first_seed, seeds, seconds)
 

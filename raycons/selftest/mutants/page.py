@@ -42,30 +42,18 @@ def update(path: Path, report: MutationReport, command: str) -> None:
 def render(results: list[MutantResult], report: MutationReport, command: str) -> str:
     """One duty's table as Markdown, with the command, the date and the host."""
     day = time.strftime("%Y-%m-%d")  # only for readers
-    lines = [
-        "",
-        *_rows(results, report.seeds),
-        "",
-        f"`{command}`, {day}, {describe_host()}.",
-    ]
-    return "\n".join(lines) + "\n\n"
-
-
-def _rows(results: list[MutantResult], seeds: int) -> list[str]:
-    lines = [
-        "| mutant | source | found | median | min | max | by |",
-        "|---|---|---|---|---|---|---|",
-    ]
+    lines = ["| mutant | source | found | median | min | max | by |", "|---" * 7 + "|"]
     for one in results:
         cells = [
             f"**{one.name}**: {one.description}",
             one.source,
             f"{one.found}/{one.campaigns}",
-            *format_seed_counts(one, seeds),
+            *format_seed_counts(one, report.seeds),
             ", ".join(one.invariants) or "-",
         ]
         lines.append(f"| {' | '.join(cells)} |")
-    return lines
+    table = "\n".join(lines)
+    return f"\n{table}\n\n`{command}`, {day}, {describe_host()}.\n\n"
 
 
 def format_seed_counts(found: MutantResult, seeds: int) -> tuple[str, str, str]:

@@ -11,7 +11,7 @@ import inspect
 import textwrap
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from types import CodeType, FunctionType, TracebackType
+from types import CodeType, FunctionType
 from typing import Any
 
 
@@ -19,27 +19,16 @@ class StaleEdit(Exception):
     """The shipped function no longer contains the text that an edit replaces."""
 
 
-class Patch:
+class Patch(ExitStack):
     """Changes of the shipped code, which the end of the `with` block undoes."""
 
     def __init__(self) -> None:
-        self._undo = ExitStack()
+        super().__init__()
         self._texts: dict[FunctionType, str] = {}  # of the edited functions
-
-    def __enter__(self) -> Patch:
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        self._undo.close()
 
     def attribute(self, owner: Any, name: str, value: Any) -> None:
         """Set `owner.name`."""
-        self._undo.callback(setattr, owner, name, getattr(owner, name))
+        self.callback(setattr, owner, name, getattr(owner, name))
         setattr(owner, name, value)
 
     def edit(self, function: Callable[..., Any], old: str, new: str) -> None:
@@ -56,7 +45,7 @@ class Patch:
                 "update the mutant's edit"
             )
         if function not in self._texts:
-            self._undo.callback(setattr, function, "__code__", function.__code__)
+            self.callback(setattr, function, "__code__", function.__code__)
         self._texts[function] = text.replace(old, new)
         setattr(function, "__code__", _compile(function, self._texts[function]))  # noqa: B010
 

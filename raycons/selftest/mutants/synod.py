@@ -13,6 +13,7 @@ from raycons.consensus.quorum import Flexible
 from raycons.errors import BadArgument
 from raycons.selftest.model_checking.synod import SynodStateSpace
 from raycons.selftest.mutants.patch import Patch
+from raycons.selftest.mutants.registry import Mutation
 
 PAPER = "Paxos Made Simple, section 2.2"
 
@@ -25,7 +26,7 @@ class SynodMutant(NamedTuple):
     source: str  # the text that warns of it
     acceptors: int  # of a scope that shows it
     rounds: tuple[int, int]  # of its two proposers
-    plant: Callable[[Patch], None]
+    plant: Mutation
 
     @contextmanager
     def applied(self) -> Iterator[None]:
@@ -44,10 +45,10 @@ _synod_mutants: dict[str, SynodMutant] = {}
 
 def synod_mutant(
     source: str = PAPER, acceptors: int = 3, rounds: tuple[int, int] = (1, 1)
-) -> Callable[[Callable[[Patch], None]], Callable[[Patch], None]]:
+) -> Callable[[Mutation], Mutation]:
     """Register the decorated function, whose docstring describes the mistake, under its name."""
 
-    def register(plant: Callable[[Patch], None]) -> Callable[[Patch], None]:
+    def register(plant: Mutation) -> Mutation:
         name = plant.__name__.replace("_", "-")
         description = (plant.__doc__ or "").partition("\n")[0]
         _synod_mutants[name] = SynodMutant(name, description, source, acceptors, rounds, plant)
