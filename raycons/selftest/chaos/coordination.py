@@ -66,6 +66,14 @@ class LockWorkload:
 
     # --- clients ----------------------------------------------------------------------------------
 
+    async def run(self, stopped: Stopped) -> None:
+        """Run all clients until `stopped`, and the watch until it has caught up."""
+        async with asyncio.TaskGroup() as group:
+            for client in range(HOLDERS):
+                group.create_task(self.hold(client, stopped))
+            group.create_task(self.write(stopped))
+            group.create_task(self.watch())
+
     async def hold(self, client: int, stopped: Stopped) -> None:
         """Repeatedly acquire the lock or the semaphore, until `stopped`."""
         rng = random.Random(self._seed + client)

@@ -4,7 +4,7 @@ Bands behind both show the faults, with their names above.
 """
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from html import escape
 
 from raycons.charts.plot import Scale, ticks
@@ -117,18 +117,15 @@ def _failovers(report: ChaosReport, top: int) -> Iterator[str]:
         milliseconds = SHORTEST_MS * 10**decade
         text = f"{milliseconds:g} ms" if decade < 3 else f"{milliseconds / 1000:g} s"
         yield _label(8, y + 4, text)
-    for one in _leader_incidents(report.incidents):
-        assert one.failover_ms is not None
+    for one in report.incidents:
+        if not one.at_leader or one.failover_ms is None:
+            continue
         above = math.log10(max(one.failover_ms, SHORTEST_MS) / SHORTEST_MS) / DECADES
         yield (
             f'<circle class="failover" r="4" cx="{_x(report, one.began_s):.1f}"'
             f' cy="{top + FAILOVERS * (1 - min(above, 1.0)):.1f}"><title>{escape(_name(one))}:'
             f" {one.failover_ms:.0f} ms</title></circle>"
         )
-
-
-def _leader_incidents(incidents: Sequence[FaultRound]) -> list[FaultRound]:
-    return [one for one in incidents if one.at_leader and one.failover_ms is not None]
 
 
 def _time_axis(report: ChaosReport, y: float) -> Iterator[str]:

@@ -63,6 +63,10 @@ class RegisterLedger(Ledger):
         )
         return all(done)
 
+    def _writes(self) -> list[tuple[int, int]]:
+        """The client and the number of each write."""
+        return [(client, n) for client, each in enumerate(self.outcomes) for n in range(len(each))]
+
     def _entry(self, client: int, number: int) -> str:
         return f"{self.prefix}{LEDGER}{client:03d}/{number:08d}"
 
@@ -72,11 +76,7 @@ class RegisterLedger(Ledger):
     async def proofs(self, cluster: AsyncCluster) -> list[Proof]:
         """Compare the clients' record with the cluster's state, key by key."""
         kv = cluster.kv()
-        numbers = [
-            (client, number)
-            for client, outcomes in enumerate(self.outcomes)
-            for number in range(len(outcomes))
-        ]
+        numbers = self._writes()
         entries = await _gather_limited([kv.get_entry(self._entry(*one)) for one in numbers])
         found = [
             LedgerEntry(*one, entry.value or b"", entry.version, entry.create_revision)
@@ -100,11 +100,7 @@ class RegisterLedger(Ledger):
     async def clear(self, cluster: AsyncCluster, others: Iterable[str]) -> None:
         """Delete all written keys, and the `others`."""
         kv = cluster.kv()
-        names = [
-            self._entry(client, number)
-            for client, outcomes in enumerate(self.outcomes)
-            for number in range(len(outcomes))
-        ]
+        names = [self._entry(*one) for one in self._writes()]
         names += [self._tally(client) for client in range(len(self.tallies))]
         await _gather_limited([kv.delete(name) for name in [*names, *others]])
 

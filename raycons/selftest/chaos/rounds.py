@@ -6,7 +6,7 @@ Every injected fault is lifted, even after a cancellation, and every wait has a 
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 from raycons.errors import RayconsError
 from raycons.lab.chaos.faults import Fault, is_healthy
@@ -21,8 +21,6 @@ HEAL_TIMEOUT_S = 90.0
 RECOVERY_TIMEOUT_S = 60.0
 POLL_INTERVAL_S = 0.1
 
-Clock = Callable[[], float]
-
 
 class Nemesis:
     """Carries out rounds of faults on a cluster.
@@ -32,23 +30,15 @@ class Nemesis:
         timeline: the acknowledged writes of the load.
         begin: the start of the run.
         size: the number of members.
-        clock: the clock of the timeline.
     """
 
     def __init__(
-        self,
-        target: ClusterUnderTest,
-        timeline: Timeline,
-        *,
-        begin: float,
-        size: int,
-        clock: Clock = time.monotonic,
+        self, target: ClusterUnderTest, timeline: Timeline, *, begin: float, size: int
     ) -> None:
         self._target = target
         self._timeline = timeline
         self._begin = begin
         self._size = size
-        self._clock = clock
 
     async def run_round(self, planned: Round) -> FaultRound:
         """Carry out one round; returns after the recovery, or after its timeout."""
@@ -58,7 +48,7 @@ class Nemesis:
         kinds: list[str] = []  # the faults that were injected; the report only notes the others
         taken: dict[int, list[str]] = {}
         injected: list[Fault] = []
-        began = self._clock()
+        began = time.monotonic()
         try:
             for one in in_order(planned.faults):
                 with _record_errors(notes, f"{one.kind} did not begin"):
@@ -66,18 +56,16 @@ class Nemesis:
                     taken.setdefault(victim, []).append(one.kind)
                     victims.append(victim)
                     kinds.append(one.kind)
-                    injected.append(
-                        made
-                    )  # before `inject`, because a partial fault must be healed too
+                    injected.append(made)  # first, because a partial fault must be healed too
                     async with asyncio.timeout(INJECT_TIMEOUT_S):
                         await made.inject()
-            begun = self._clock()
+            begun = time.monotonic()
             await asyncio.sleep(planned.hold_s)
         finally:
             await self._heal_all(injected, notes)
-        healed = self._clock()
+        healed = time.monotonic()
         whole = await self._wait_until_healthy(notes)
-        end = self._clock()
+        end = time.monotonic()
         await asyncio.sleep(planned.rest_s)
         measured = not notes and all(KINDS[kind].measured for kind in kinds)
         failover = self._timeline.failover_s(began, begun) if measured else None
@@ -102,9 +90,9 @@ class Nemesis:
     async def _wait_until_healthy(self, notes: list[str]) -> bool:
         if notes:
             await self._target.heal_members()  # a member may have missed the first request
-        deadline = self._clock() + RECOVERY_TIMEOUT_S
+        deadline = time.monotonic() + RECOVERY_TIMEOUT_S
         seen = ""
-        while self._clock() < deadline:
+        while time.monotonic() < deadline:
             try:
                 status = await self._target.status()
             except RayconsError as error:

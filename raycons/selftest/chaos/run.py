@@ -4,9 +4,10 @@ import asyncio
 import contextlib
 import time
 import uuid
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -23,12 +24,12 @@ from raycons.lab.chaos.recorded_clients import RECORDED_CLIENTS, HistoryResult, 
 from raycons.lab.chaos.schedule import rounds
 from raycons.lab.chaos.target import ClusterUnderTest
 from raycons.runtime.cluster.status import ClusterStatus
-from raycons.selftest.chaos.coordination import HOLDERS, LockWorkload
+from raycons.selftest.chaos.coordination import LockWorkload
 from raycons.selftest.chaos.registers import RegisterLedger
 from raycons.selftest.chaos.report import ChaosReport, FaultRound, availability, by_kind, recovered
 from raycons.selftest.chaos.rounds import Nemesis
 from raycons.selftest.chaos.timeline import Timeline
-from raycons.selftest.chaos.workloads.contract import FeatureWorkload
+from raycons.selftest.chaos.workloads.contract import PAUSE_S, FeatureWorkload, Stopped
 from raycons.selftest.chaos.workloads.limiters import LimiterWorkload
 from raycons.selftest.chaos.workloads.maps import MapWorkload
 from raycons.selftest.chaos.workloads.queues import QueueWorkload
@@ -38,9 +39,9 @@ CHECK_TIMEOUT_S = 120.0  # the timeout for checking the history
 WARM_UP_S = 1.0  # the duration of the load before the first fault
 
 Progress = Callable[[float, str], None]  # called with the elapsed seconds and the next step
+Client = Callable[[Stopped], Coroutine[Any, Any, None]]
 WRITERS = 16
 WRITE_INTERVAL_S = 0.02  # between two writes of a writer; it limits how many the audit must read
-PAUSE_S = 0.1  # after a write that was not acknowledged
 
 
 class ChaosPlan(msgspec.Struct, frozen=True):
@@ -101,8 +102,18 @@ async def run_chaos(
             if logged:
                 coordination = LockWorkload(lambda: target.cluster, prefix, plan.seed)
             workloads = _workloads(target, prefix) if logged else []
-            load = Workload(target, ledger, recorded_clients, coordination, workloads)
-            course = await _run_rounds_under_load(target, load, plan, kinds, progress)
+            timeline = Timeline()
+            clients: list[Client] = [
+                *(partial(_write, target, ledger, timeline, it) for it in range(WRITERS)),
+                *(
+                    partial(recorded_clients.run, target.workload_kv, it)
+                    for it in range(RECORDED_CLIENTS)
+                ),
+                *([coordination.run] if coordination else []),
+                *(workload.run for workload in workloads),
+            ]
+            async with _running(clients):
+                course = await _run_rounds(target, timeline, plan, kinds, progress)
             proofs = [recovered(course.incidents)]
             try:
                 proofs += [await workload.proof() for workload in workloads]
@@ -114,7 +125,7 @@ async def run_chaos(
             evidence = await recorded_clients.check_history(CHECK_TIMEOUT_S)
             if coordination is not None:
                 proofs += await asyncio.to_thread(coordination.proofs)
-        report = _report(plan, before, ledger, [*proofs, evidence.proof], evidence, load, course)
+        report = _report(plan, before, ledger, [*proofs, evidence.proof], evidence, course)
         if report.verdict:
             for workload in workloads:
                 await workload.clear()
@@ -147,36 +158,61 @@ def _workloads(target: ClusterUnderTest, prefix: str) -> list[FeatureWorkload]:
     return [kind(lambda: target.cluster, prefix) for kind in kinds]
 
 
+@contextlib.asynccontextmanager
+async def _running(clients: Sequence[Client]) -> AsyncIterator[None]:
+    """Run the clients until the end of the block; each then finishes its current operation."""
+    stopping = asyncio.Event()
+    async with asyncio.TaskGroup() as group:
+        for client in clients:
+            group.create_task(client(stopping.is_set))
+        try:
+            yield
+        finally:
+            stopping.set()
+
+
+async def _write(
+    target: ClusterUnderTest, ledger: Ledger, timeline: Timeline, client: int, stopped: Stopped
+) -> None:
+    while not stopped():
+        issued = time.monotonic()
+        try:
+            done = await ledger.write(target.cluster, client)
+        except RayconsError:
+            done = False  # the ledger records it as unknown
+        if done:
+            timeline.acknowledged(issued, time.monotonic())
+        await asyncio.sleep(WRITE_INTERVAL_S if done else PAUSE_S)
+
+
 class _RunRecord(NamedTuple):
     begin: float
     end: float
     incidents: list[FaultRound]
+    timeline: Timeline
 
 
-async def _run_rounds_under_load(
+async def _run_rounds(
     target: ClusterUnderTest,
-    load: Workload,
+    timeline: Timeline,
     plan: ChaosPlan,
     kinds: Sequence[str],
     progress: Progress,
 ) -> _RunRecord:
     """Carry out rounds until the end, or until the cluster does not recover."""
     incidents: list[FaultRound] = []
-    async with load.running():
-        begin = time.monotonic()
-        size = target.cluster_spec.settings.size
-        carrier = Nemesis(target, load.timeline, begin=begin, size=size)
-        await asyncio.sleep(WARM_UP_S)
-        for planned in rounds(plan.seed, kinds, EXCLUSIVE_KINDS):
-            past = time.monotonic() - begin
-            if past >= plan.seconds:
-                break
-            progress(past, " and ".join(one.kind for one in planned.faults))
-            incidents.append(await carrier.run_round(planned))
-            if incidents[-1].whole_s is None:
-                break
-        end = time.monotonic()
-    return _RunRecord(begin, end, incidents)
+    begin = time.monotonic()
+    carrier = Nemesis(target, timeline, begin=begin, size=target.cluster_spec.settings.size)
+    await asyncio.sleep(WARM_UP_S)
+    for planned in rounds(plan.seed, kinds, EXCLUSIVE_KINDS):
+        past = time.monotonic() - begin
+        if past >= plan.seconds:
+            break
+        progress(past, " and ".join(one.kind for one in planned.faults))
+        incidents.append(await carrier.run_round(planned))
+        if incidents[-1].whole_s is None:
+            break
+    return _RunRecord(begin, time.monotonic(), incidents, timeline)
 
 
 async def _run_checks(
@@ -195,12 +231,11 @@ def _report(
     ledger: Ledger,
     proofs: list[Proof],
     evidence: HistoryResult,
-    load: Workload,
     course: _RunRecord,
 ) -> ChaosReport:
     acknowledged, unknown, refused = ledger.count()
-    per_second = load.timeline.per_second(course.begin, course.end)
-    silence = load.timeline.silence_s(course.begin, course.end)
+    per_second = course.timeline.per_second(course.begin, course.end)
+    silence = course.timeline.silence_s(course.begin, course.end)
     return ChaosReport(
         verdict=all(proof.holds for proof in proofs),
         proofs=proofs,
@@ -225,67 +260,3 @@ def _report(
         incidents=course.incidents,
         acknowledged_per_second=per_second,
     )
-
-
-class Workload:
-    """All clients of a run.
-
-    Args:
-        target: the cluster.
-        ledger: the writers' record.
-        recorded clients: the recorded clients.
-        coordination: the clients with locks and a watch, if the protocol has a log.
-        workloads: the clients of other features.
-    """
-
-    def __init__(
-        self,
-        target: ClusterUnderTest,
-        ledger: Ledger,
-        recorded_clients: RecordedClients,
-        coordination: LockWorkload | None = None,
-        workloads: Sequence[FeatureWorkload] = (),
-    ) -> None:
-        self.timeline = Timeline()
-        self._target = target
-        self._ledger = ledger
-        self._recorded_clients = recorded_clients
-        self._coordination = coordination
-        self._workloads = workloads
-        self._stopping = False
-
-    @contextlib.asynccontextmanager
-    async def running(self) -> AsyncIterator[None]:
-        """Run all clients until the end of the block; each then finishes its current operation."""
-        async with asyncio.TaskGroup() as group:
-            for client in range(WRITERS):
-                group.create_task(self._write(client))
-            for client in range(RECORDED_CLIENTS):
-                group.create_task(
-                    self._recorded_clients.run(self._target.workload_kv, client, self._is_over)
-                )
-            if self._coordination is not None:
-                for client in range(HOLDERS):
-                    group.create_task(self._coordination.hold(client, self._is_over))
-                group.create_task(self._coordination.write(self._is_over))
-                group.create_task(self._coordination.watch())
-            for workload in self._workloads:
-                group.create_task(workload.run(self._is_over))
-            try:
-                yield
-            finally:
-                self._stopping = True
-
-    def _is_over(self) -> bool:
-        return self._stopping
-
-    async def _write(self, client: int) -> None:
-        while not self._stopping:
-            issued = time.monotonic()
-            try:
-                done = await self._ledger.write(self._target.cluster, client)
-            except RayconsError:
-                done = False  # the ledger records it as unknown
-            if done:
-                self.timeline.acknowledged(issued, time.monotonic())
-            await asyncio.sleep(WRITE_INTERVAL_S if done else PAUSE_S)
