@@ -2,11 +2,10 @@
 
 import os
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 
 from raycons.charts.events import Event, with_fixed_roles
 from raycons.charts.layout import lay_out
-from raycons.charts.saving import check_file_name, save_picture
+from raycons.charts.saving import save_as
 from raycons.charts.svg import svg, themed
 from raycons.charts.text import text
 
@@ -53,12 +52,7 @@ class Chart:
 
         Raises BadArgument for any other extension, and OSError if the file cannot be written.
         """
-        file = Path(path)
-        check_file_name(file, ".txt")
-        if file.suffix.lower() == ".txt":
-            file.write_text(self.text(), encoding="utf-8")
-        else:
-            save_picture(self.svg(), file)
+        save_as(self, path, Chart.svg, {".txt": Chart.text})
 
     def __str__(self) -> str:
         return self.text()

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from raycons.charts.chart import Chart
-from raycons.charts.saving import BACKGROUND, check_file_name, save_picture
+from raycons.charts.saving import BACKGROUND, check_file_name, save_as
 from raycons.charts.svg import escape, themed
 
 _SIZE = re.compile(r'width="(\d+)" height="(\d+)"')
@@ -17,11 +17,7 @@ def save(charts: Sequence[Chart], file: Path) -> None:
 
     Raises BadArgument for another ending, and OSError if the file cannot be written.
     """
-    check_extension(file)
-    if write := {".html": html, ".txt": text}.get(file.suffix.lower()):
-        file.write_text(write(charts), encoding="utf-8")
-    else:
-        save_picture(svg(charts), file)
+    save_as(charts, file, svg, {".html": html, ".txt": text})
 
 
 def check_extension(file: Path) -> None:

@@ -36,12 +36,7 @@ def grouped_bars(
 ) -> str:
     """Draw an upright bar for each known point, with its spread. The y axis includes zero.
 
-    Args:
-        title: the beginning of the text alternative.
-        x_title: the title of the x axis.
-        y_title: the title of the y axis, with its unit.
-        series: the `x` of each point is an index into `categories`.
-        categories: the names of the groups.
+    The titles are as in `plot`. The `x` of each point is an index into `categories`.
     """
     known = [[point for point in line.points if point.is_known] for line in series]
     reach = [value for points in known for it in points for value in (it.y, it.low, it.high)]

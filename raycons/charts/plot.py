@@ -145,7 +145,7 @@ def ticks(scale: Scale) -> list[float]:
     ([0.0, 20.0, 40.0, 60.0, 80.0, 100.0], [1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0])
     """
     if not scale.is_log:
-        step = _step(scale.most - scale.least)
+        step = round_step((scale.most - scale.least) / 5)
         first, last = math.ceil(scale.least / step - 1e-9), math.floor(scale.most / step + 1e-9)
         return [step * number for number in range(first, last + 1)]
     decades = range(math.floor(math.log10(scale.least)), math.ceil(math.log10(scale.most)) + 1)
@@ -299,16 +299,7 @@ def stacked_bars(
     parts: Sequence[str],
     colors: Sequence[int] = (),
 ) -> str:
-    """A plot with a bar for each row, which consists of several parts.
-
-    Args:
-        title: the beginning of the text alternative.
-        x_title: the title of the axis, with its unit.
-        rows: the lengths of the parts.
-        names: the names of the rows.
-        parts: the names of the parts, as in the legend.
-        colors: that of each row, whose parts are its shades; by default, the first one.
-    """
+    """Like `bars`, but each row has the lengths of the named `parts`, in shades of its color."""
     height = BAR * len(rows) + BOTTOM + 4
     xs = _linear(0.0, max(map(sum, rows)), 8.0, WIDTH - RIGHT)
     text = axis_text(x_title, [xs.most])
@@ -435,13 +426,16 @@ def _mark(style: Style, x: float, y: float) -> str:
 def _linear(least: float, most: float, begin: float, end: float) -> Scale:
     if most <= least:
         most = least + (abs(least) or 1.0)
-    step = _step(most - least)
+    step = round_step((most - least) / 5)
     return Scale(math.floor(least / step) * step, math.ceil(most / step) * step, False, begin, end)
 
 
-def _step(span: float) -> float:
-    """The round step that divides a span into about five parts."""
-    rough = span / 5
+def round_step(rough: float) -> float:
+    """Round the distance between two ticks up to 1, 2 or 5 times a power of ten.
+
+    >>> round_step(0.03)
+    0.05
+    """
     power = 10.0 ** math.floor(math.log10(rough))
     return power * next(factor for factor in (1, 2, 5, 10) if factor * power >= rough * 0.999)
 

@@ -4,7 +4,9 @@ Saved pictures use only what rsvg, CairoSVG and resvg all understand: a fixed si
 rules without variables, `light-dark`, `paint-order` or the `font` shorthand.
 """
 
+import base64
 import os
+from collections.abc import Callable, Mapping
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -25,6 +27,26 @@ def save_picture(svg: str, path: str | os.PathLike[str]) -> None:
     check_file_name(file)
     extension = file.suffix.lower()
     file.write_bytes(svg.encode() if extension == ".svg" else _convert(svg, extension))
+
+
+def save_as[T](
+    subject: T,
+    path: str | os.PathLike[str],
+    draw: Callable[[T], str],
+    texts: Mapping[str, Callable[[T], str]],
+) -> None:
+    """Like `save_picture` with `draw(subject)`. `texts` has further formats, by their extension."""
+    file = Path(path)
+    check_file_name(file, *texts)
+    if write := texts.get(file.suffix.lower()):
+        file.write_text(write(subject), encoding="utf-8")
+    else:
+        save_picture(draw(subject), file)
+
+
+def data_uri(svg: str) -> str:
+    """A picture as the source of an image, in which it keeps its own style."""
+    return f"data:image/svg+xml;base64,{base64.b64encode(svg.encode()).decode()}"
 
 
 def check_file_name(file: Path, *others: str) -> None:

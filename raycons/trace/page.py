@@ -6,13 +6,13 @@ trusted. If scripts may run, the animation is added.
 
 from __future__ import annotations
 
-import base64
 from html import escape
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from raycons.charts.events import Kind
+from raycons.charts.saving import data_uri
 from raycons.trace import timeline
 from raycons.trace.animation import animation_data
 from raycons.trace.assets import COLOR_SCHEMES, SCRIPT, STYLE
@@ -79,8 +79,3 @@ def standalone(title: str, body: str) -> str:
         "<style>:root { color-scheme: light dark; background: light-dark(#fff, #15191f) }</style>"
         f"</head><body>{body}</body></html>\n"
     )
-
-
-def data_uri(svg: str) -> str:
-    """A picture as the source of an image, in which it keeps its own style."""
-    return f"data:image/svg+xml;base64,{base64.b64encode(svg.encode()).decode()}"

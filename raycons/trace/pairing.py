@@ -5,7 +5,9 @@ receiver. The clocks of different hosts may differ, so it may also be matched wi
 seems to have been sent shortly after.
 """
 
+import math
 from collections.abc import Iterable, Sequence
+from itertools import count, pairwise
 
 from msgspec.structs import replace
 
@@ -45,12 +47,11 @@ def _assign_message_ids(lines: list[list[Event]], *, complete: bool) -> None:
     waiting: dict[_MessageKey, list[tuple[float, str]]] = {}
     arrived: dict[_MessageKey, str] = {}
     ahead_s = 0.0 if complete else MAX_CLOCK_SKEW_S
-    count = 0
+    names = map(str, count(1))
     for line in lines:
         for place, event in enumerate(line):
             if event.kind is Kind.SENT and not event.message:
-                count += 1
-                name = str(count)
+                name = next(names)
                 line[place] = replace(event, message=name)
                 way = (event.actor, event.peer, event.text)
                 waiting.setdefault(way, []).append((event.at_s, name))
@@ -65,8 +66,7 @@ def _assign_message_ids(lines: list[list[Event]], *, complete: bool) -> None:
                 elif complete and way in arrived:  # the network duplicated it
                     name = arrived[way]
                 else:  # the sender's record is lost
-                    count += 1
-                    name = str(count)
+                    name = next(names)
                 arrived[way] = name
                 line[place] = replace(event, message=name)
 
@@ -86,13 +86,6 @@ def _without_unknown(lines: list[list[Event]]) -> list[list[Event]]:
 
 def _down_intervals(line: Sequence[Event]) -> list[tuple[float, float]]:
     """The times in which a member was dead or disconnected."""
-    times: list[tuple[float, float]] = []
-    since: float | None = None
-    for event in line:
-        if event.kind in IS_DOWN_AFTER:
-            if IS_DOWN_AFTER[event.kind] and since is None:
-                since = event.at_s
-            elif not IS_DOWN_AFTER[event.kind] and since is not None:
-                times.append((since, event.at_s))
-                since = None
-    return times if since is None else [*times, (since, float("inf"))]
+    changes = ((IS_DOWN_AFTER[e.kind], e.at_s) for e in line if e.kind in IS_DOWN_AFTER)
+    periods = pairwise([*changes, (False, math.inf)])
+    return [(begin_s, end_s) for (is_down, begin_s), (_, end_s) in periods if is_down]

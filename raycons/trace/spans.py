@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from raycons.charts.events import EARLIER, Event, Kind, describe_term, with_fixed_roles
 from raycons.trace.links import LinkSpan, is_only_slow, link_spans
+from raycons.util.grouping import group_by
 
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace
@@ -51,11 +52,8 @@ def displayed_spans(trace: Trace) -> list[RoleSpan]:
 
 def spans(events: Sequence[Event], members: Sequence[str], end_s: float) -> list[RoleSpan]:
     """The roles of all members, member by member."""
-    return [
-        span
-        for member in members
-        for span in _spans([e for e in events if e.actor == member], end_s)
-    ]
+    by_member = group_by(events, lambda event: event.actor)
+    return [span for member in members for span in _spans(by_member.get(member, ()), end_s)]
 
 
 def _spans(events: Sequence[Event], end_s: float) -> list[RoleSpan]:

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from raycons.charts.events import LOCAL_IO, Kind, describe_term, term_noun
+from raycons.charts.plot import round_step
 from raycons.charts.style import LIGHT
 from raycons.charts.svg import escape
 from raycons.trace import link_row
@@ -127,9 +128,14 @@ def member_rows(trace: Trace, scale: TimeScale, top: int, kinds: Collection[str]
     for span in displayed_spans(trace):
         yield _bar(span, styles[span.role], tops[span.member] + 17, scale, kinds)
     for outage in outages(trace.events, trace.end_s):
-        yield _outage(outage, tops[outage.member] + 17, scale)
+        style = "cut paused" if outage.text == PAUSED else "cut"
+        yield _box(outage, style, tops[outage.member] + 17, BAR, scale)
     for one in disk_spans(trace.events, trace.end_s):
-        yield _disk_bar(one, tops[one.member] + 17 + BAR, scale)
+        edge = tops[one.member] + 17 + BAR
+        if one.text != SYNC:
+            yield _box(one, "slow-disk", edge + 1, 4, scale)
+        elif scale.position(one.end_s) - scale.position(one.begin_s) >= MIN_COMMIT_GAP:
+            yield _box(one, "sync", edge - 2, 2, scale)
     for kind in kinds:
         yield from link_row.draw(trace, scale, top + ROW * len(tops), kind, WIDTHS[kind])
 
@@ -189,22 +195,8 @@ def _fitting_label(
             yield f'<text class="{kind}" x="{percent(begin)}" dx="4" y="{y}">{escape(text)}</text>'
 
 
-def _outage(outage: Outage, y: int, scale: TimeScale) -> str:
-    begin, end = scale.position(outage.begin_s), scale.position(outage.end_s)
-    hint = f"{outage.member}: {outage.text}, {outage.begin_s:.4f} to {outage.end_s:.4f} s"
-    kind = "cut paused" if outage.text == PAUSED else "cut"
-    return (
-        f'<rect class="{kind}" x="{percent(begin)}" y="{y}" width="{percent(end - begin)}"'
-        f' height="{BAR}"><title>{escape(hint)}</title></rect>'
-    )
-
-
-def _disk_bar(span: Outage, y: int, scale: TimeScale) -> str:
-    """A slow disk as a line below a member's bar, or a sync at its edge, if it is wide enough."""
+def _box(span: Outage, style: str, y: int, height: int, scale: TimeScale) -> str:
     begin, end = scale.position(span.begin_s), scale.position(span.end_s)
-    if span.text == SYNC and end - begin < MIN_COMMIT_GAP:
-        return ""
-    style, y, height = ("sync", y - 2, 2) if span.text == SYNC else ("slow-disk", y + 1, 4)
     hint = f"{span.member}: {span.text}, {span.begin_s:.4f} to {span.end_s:.4f} s"
     return (
         f'<rect class="{style}" x="{percent(begin)}" y="{y}" width="{percent(end - begin)}"'
@@ -243,7 +235,7 @@ def time_axis(scale: TimeScale, y: int, kind: str) -> Iterator[str]:
     taken = -TICK_SPACING
     for one in scale.stretches:
         second = (one.end - one.begin) * width / (one.end_s - one.begin_s)  # its width in pixels
-        step = _round_up(TICK_SPACING / second)
+        step = round_step(TICK_SPACING / second)
         digits = max(0, -math.floor(math.log10(step)))
         for number in range(math.ceil(one.begin_s / step), math.floor(one.end_s / step) + 1):
             at_s = number * step
@@ -256,16 +248,6 @@ def time_axis(scale: TimeScale, y: int, kind: str) -> Iterator[str]:
                     f' y2="{y - 10}"/><text class="soft" x="{place}" y="{y}">{at_s:.{digits}f} s'
                     "</text></g>"
                 )
-
-
-def _round_up(seconds: float) -> float:
-    """Round up to 1, 2 or 5 times a power of ten.
-
-    >>> _round_up(0.03)
-    0.05
-    """
-    power = 10.0 ** math.floor(math.log10(seconds))
-    return next(factor * power for factor in (1, 2, 5, 10) if factor * power >= seconds * 0.999)
 
 
 def legend(trace: Trace, y: int, kind: str, more: Mapping[str, str] = {}) -> Iterator[str]:
@@ -298,10 +280,8 @@ def _legend_entries(
         styles[", or ".join(sorted(reasons))] = 'class="cut"'
     kinds = {event.kind for event in trace.events}
     disks = {Kind.DISK: "slow disk", Kind.SYNC: "sync"}
-    more = {name: name.replace(" ", "-") for each, name in disks.items() if each in kinds} | {
-        **more
-    }
-    styles |= {name: f'class="{style}"' for name, style in more.items()}
+    classes = {name: name.replace(" ", "-") for each, name in disks.items() if each in kinds}
+    styles |= {name: f'class="{style}"' for name, style in {**classes, **more}.items()}
     x, line = 1.0, 0
     for name, style in styles.items():
         width = 30 + len(name) * CHARACTER_WIDTH * 0.92

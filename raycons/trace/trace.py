@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from raycons.charts.chart import Chart
 from raycons.charts.events import LOCAL_IO, Event, Kind
-from raycons.charts.saving import check_file_name, save_picture
+from raycons.charts.saving import check_file_name, save_as
 from raycons.errors import BadArgument
 from raycons.runtime.member.monitoring.message_text import HEARTBEAT
 from raycons.trace import chrome, elections, page, shiviz, timeline
@@ -131,12 +131,7 @@ class Trace:
 
         Raises BadArgument for any other extension, and OSError if the file cannot be written.
         """
-        file = Path(path)
-        check_name(file)
-        if write := FORMATS.get(file.suffix.lower()):
-            file.write_text(write(self), encoding="utf-8")
-        else:
-            save_picture(self.timeline(), file)
+        save_as(self, path, Trace.timeline, FORMATS)
 
     def _repr_html_(self) -> str:
         return page.html(self)

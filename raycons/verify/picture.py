@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from html import escape
 from pathlib import Path
 
-from raycons.charts.saving import BACKGROUND, FONT, check_file_name, save_picture
+from raycons.charts.saving import BACKGROUND, FONT, check_file_name, save_as
 from raycons.charts.style import COLOURS
 from raycons.verify.explanation import ORDER_TITLE, extent, headline, steps, times
 from raycons.verify.history import Operation
@@ -47,11 +47,7 @@ def draw(violation: Violation, path: Path) -> None:
         BadArgument: the name has another ending.
         OSError: the file cannot be written.
     """
-    check_name(path)
-    if path.suffix.lower() == ".html":
-        path.write_text(page(violation), encoding="utf-8")
-    else:
-        save_picture(svg(violation), path)
+    save_as(violation, path, svg, {".html": page})
 
 
 def check_name(path: Path) -> None:

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from raycons.charts import Chart, Event, Kind
-from raycons.charts.saving import check_file_name
+from raycons.charts.saving import check_file_name, data_uri
 from raycons.lab.bench.harness.job_files import keep_for_download, make_parent_folder
 from raycons.lab.checking.nodes.cluster import Step
 from raycons.lab.checking.nodes.fields import format_change, short
@@ -17,7 +17,7 @@ from raycons.lab.checking.nodes.specification import Specification
 from raycons.lab.nodes.host import Effects
 from raycons.lab.nodes.values import format_value
 from raycons.trace import steps
-from raycons.trace.page import data_uri, standalone
+from raycons.trace.page import standalone
 
 MAX_PRINTED_LINES = 20  # per step
 INDENT = " " * 7
