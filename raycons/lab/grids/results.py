@@ -139,7 +139,7 @@ class Results:
         return f"<Results in {self.path}: {completeness(self._reading)}>"
 
     def _repr_html_(self) -> str:
-        return notebook_view(self._reading)
+        return notebook_view(labeled(self._reading))
 
 
 def _sampled_parts(

@@ -3,13 +3,14 @@
 import math
 import os
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from raycons.charts.grouped_bars import bar_mark, grouped_bars
-from raycons.charts.plot import Line, Point, legend_mark, plot, styles
+from raycons.charts.plot import Line, Point, legend_mark, plot
 from raycons.charts.saving import save_picture
 from raycons.errors import BadArgument
-from raycons.lab.report.elements.parts import LegendEntry, Picture
+from raycons.lab.report.elements.parts import Picture, legend_of
 from raycons.lab.report.elements.standalone import standalone_svg
 
 
@@ -52,10 +53,7 @@ class Figure:
         names = [*dict.fromkeys(map(str, xs))] if has_names else []
         drawn = [Line(str(name), _points(points, names)) for name, points in pairs.items()]
         marked = marked or bool(names)
-        self._legend = [
-            LegendEntry(line.name, bar_mark(style) if bars else legend_mark(style, marked=marked))
-            for line, style in zip(drawn, styles(drawn), strict=True)
-        ]
+        self._legend = legend_of(drawn, bar_mark if bars else partial(legend_mark, marked=marked))
         if bars:
             if len(moments):
                 raise BadArgument("moments need a numeric x axis, which bars do not have")

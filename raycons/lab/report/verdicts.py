@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from raycons.errors import BadArgument
 from raycons.lab.bench.options import TOLERANCE_PERCENT
-from raycons.lab.bench.suite.records import SIMULATED_BACKEND, Case, Result
+from raycons.lab.bench.suite.records import SIMULATED_BACKEND, Result
 from raycons.lab.bench.suite.statistics import POOLED_FAMILIES
 from raycons.lab.report.analysis.earlier import matching_results
 from raycons.lab.report.analysis.noise import MIN_ROUNDS, Significance
@@ -129,17 +129,14 @@ def _record(
     before: Result, figure: str, after: float | None, percent: float | None, verdict: str
 ) -> MetricChange:
     case = before.case
+    columns = FAILOVER_COLUMNS if case.family in POOLED_FAMILIES else {}
     return MetricChange(
         case.name,
         case.subject,
         dict(case.parameters),
-        _column(case, figure),
+        columns.get(figure, figure),
         before.value(figure),
         after,
         None if percent is None else round(percent, 1),
         verdict,
     )
-
-
-def _column(case: Case, figure: str) -> str:
-    return FAILOVER_COLUMNS.get(figure, figure) if case.family in POOLED_FAMILIES else figure

@@ -6,11 +6,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raycons.errors import BadArgument
+from raycons.lab.report.analysis.labeling import labeled
+from raycons.lab.report.analysis.locations import weighted
 from raycons.lab.report.analysis.violations import violation_notes
 from raycons.lab.report.elements.parts import ExperimentReport, Picture
 from raycons.lab.report.loading import read
 from raycons.lab.report.output.archive import pack
 from raycons.lab.report.output.page import excerpt, experiments_page, framed, page
+from raycons.lab.report.output.rows import to_csv
 from raycons.lab.report.output.summary import experiments_summary, summary
 from raycons.lab.report.verdicts import MetricChange, metric_changes, regressions
 
@@ -65,12 +68,14 @@ def write(
     """
     reading = read(directory)
     earlier = None if before is None else read(before)
-    html, markdown = page(reading, pack(directory), earlier, pictures), summary(reading, earlier)
+    shown = labeled(reading), earlier and weighted(earlier)
+    html = page(*shown, pictures, to_csv(reading.results), pack(directory))
+    markdown = summary(*shown)
     problems = [*reading.problems, *([] if earlier is None else earlier.problems)]
     report = Report(file, _save(file, html, markdown), problems)
     report.changes = [] if earlier is None else metric_changes(earlier, reading)
     report.violations = violation_notes(reading.results)
-    report._excerpt = excerpt(reading, earlier)
+    report._excerpt = excerpt(*shown)
     return report
 
 

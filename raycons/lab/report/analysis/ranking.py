@@ -19,6 +19,7 @@ from raycons.lab.report.analysis.searches import THROUGHPUT, at_common_rate, is_
 from raycons.lab.report.analysis.violations import MARK
 from raycons.lab.report.elements.formatting import Value, missing_reason, stored_case
 from raycons.lab.report.loading import LoadedSuite
+from raycons.util.grouping import group_by
 
 P99, FAILOVER = "worst_p99_ms", "failover_ms"  # with `THROUGHPUT`, what a ranking can go by
 RATE = "offered_per_second"
@@ -81,10 +82,7 @@ class Ranking(NamedTuple):
     @property
     def best_by_protocol(self) -> list[Setup]:
         """The first setup of each protocol."""
-        best: dict[str, Setup] = {}
-        for setup in self.setups:
-            best.setdefault(setup.case.subject, setup)
-        return [*best.values()]
+        return [own[0] for own in group_by(self.setups, lambda it: it.case.subject).values()]
 
 
 def rankings(reading: LoadedSuite) -> list[Ranking]:
@@ -97,21 +95,18 @@ def rankings(reading: LoadedSuite) -> list[Ranking]:
         for name in WORKLOAD
         if len({it.parameters.get(name) for it in cases if name not in it.inapplicable}) > 1
     ]
-    failovers: dict[Hashable, list[Result]] = {}
-    for result in faults if loads else ():
-        failovers.setdefault(_cluster_key(result), []).append(result)
-    workloads: dict[Hashable, dict[Hashable, list[Result]]] = {}
-    for result, case in zip(loads or faults, cases, strict=True):
-        setups = workloads.setdefault(tuple(map(case.parameters.get, varied)), {})
-        setups.setdefault(_cluster_key(result), []).append(result)
+    failovers = group_by(faults if loads else (), _cluster_key)
+    workloads = group_by(
+        loads or faults, lambda it: tuple(map(stored_case(it.case).parameters.get, varied))
+    )
     planned = {} if reading.suite is None else reading.suite.rounds
     unmeasured = planned.keys() - {result.case.name for result in reading.results}
     found = []
-    for setups in workloads.values():
-        measure = _measure([result for results in setups.values() for result in results])
+    for alike in workloads.values():
+        measure = _measure(alike[0])
         rows = [
             _setup([*results, *failovers.get(key, ())], measure, planned, unmeasured)
-            for key, results in setups.items()
+            for key, results in group_by(alike, _cluster_key).items()
         ]
         given = {**stored_case(rows[0].case).parameters, **rows[0].case.parameters}
         workload = {name: given[name] for name in varied if name in given}
@@ -145,10 +140,10 @@ def _cluster_key(result: Result) -> Hashable:
     return result.case.subject, frozenset(kept)
 
 
-def _measure(results: Sequence[Result]) -> str:
+def _measure(result: Result) -> str:
     """Only a search, or a closed loop of nearby clients on Ray, finds a limit of throughput."""
-    case = results[0].case
-    if not _is_load(results[0]):
+    case = result.case
+    if not _is_load(result):
         return FAILOVER
     is_latency = case.is_simulated or case.locations or case.max_p99_ms or RATE in case.parameters
     return P99 if is_latency and case.parameters.get(RATE) != AUTO else THROUGHPUT

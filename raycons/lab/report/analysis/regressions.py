@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raycons.lab.bench.suite.records import CORRECTED, Case, Environment, Result, is_comparable
+from raycons.lab.bench.suite.records import CORRECTED, Case, Result, is_comparable
 from raycons.lab.report.analysis.earlier import matching_results
 from raycons.lab.report.analysis.lower_bounds import are_comparable, bound_notes
 from raycons.lab.report.analysis.noise import Significance, compare_rounds
@@ -35,6 +35,7 @@ from raycons.lab.report.elements.formatting import (
 )
 from raycons.lab.report.elements.parts import Section, Table
 from raycons.lab.report.loading import OLD_MEASURES, OLD_METHOD, LoadedSuite
+from raycons.util.grouping import group_by
 
 RULE = (
     "A change is reported if both runs have at least three rounds, their ranges do not overlap, "
@@ -112,23 +113,16 @@ def changes(before: Sequence[Result], after: Sequence[Result]) -> list[Change]:
 def comparison(before: LoadedSuite, after: LoadedSuite) -> Section:
     """The section that compares a run with an earlier one."""
     found = changes(before.results, after.results)
+    when = f" ({subtitle(before)})" if before.suite is not None else ""
     words = [
-        f"{_describe_baseline(before)} {summarize_changes(found)}",
+        f"The earlier run is {before.path}{when}. {summarize_changes(found)}",
         *_warnings(before, after),
         *_omissions(before, after),
         RULE,
     ]
-    tables = []
-    for judgement in (
-        Significance.WORSE,
-        Significance.BETTER,
-        Significance.SAME,
-        Significance.UNKNOWN,
-        Significance.INCOMPARABLE,
-    ):
-        alike = [one for one in found if one.judgement is judgement]
-        if alike:
-            tables.append(_table(judgement.value.capitalize(), alike))
+    judged = group_by(found, lambda one: one.judgement)
+    worse_first = sorted(Significance, key=lambda it: it is not Significance.WORSE)
+    tables = [_table(it.value.capitalize(), judged[it]) for it in worse_first if it in judged]
     return Section("against", "Compared with an earlier run", words, tables=tables)
 
 
@@ -189,10 +183,11 @@ def _omissions(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
 
 
 def _warnings(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
+    pairs = [*matching_results(before.results, after.results)]
     settings = {
         f"{format_parameter(name, old.settings[name])},"
         f" now {format_parameter(name, new.settings[name])}": None
-        for old, new in matching_results(before.results, after.results)
+        for old, new in pairs
         for name in new.settings
         if old.settings.get(name, new.settings[name]) != new.settings[name]
     }
@@ -200,15 +195,12 @@ def _warnings(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
         yield OLD_MEASURES.replace("this run", "one of the runs")
     if settings:
         yield f"The settings differ, which may explain changes: {'; '.join(settings)}."
-    if any(
-        _client_processes(old) != _client_processes(new)
-        for old, new in matching_results(before.results, after.results)
-        if old.rounds and new.rounds
-    ):
+    measured = ((old, new) for old, new in pairs if old.rounds and new.rounds)
+    if any(_client_processes(old) != _client_processes(new) for old, new in measured):
         yield "The numbers of client processes differ, which may explain changes."
     if any(
         leaders(old) and leaders(new) and leaders(replace(old, case=new.case)) != leaders(new)
-        for old, new in matching_results(before.results, after.results)
+        for old, new in pairs
     ):
         yield "The leaders differ, which may explain changes."
     if before.is_simulated != after.is_simulated:
@@ -227,7 +219,7 @@ def _warnings(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
     old_disks, new_disks = store_disks(before), store_disks(after)
     if old_disks and new_disks and old_disks.keys() != new_disks.keys():
         other.append(f"disk ({'; '.join(old_disks)}, now {'; '.join(new_disks)})")
-    if _disks_differ(old, new):
+    if max(old.sync_ms, new.sync_ms) > MAX_SYNC_RATIO * min(old.sync_ms, new.sync_ms):
         other.append(f"sync time ({old.sync_ms:.3g} ms, now {new.sync_ms:.3g} ms)")
     if other:
         yield f"The hosts differ, which may explain changes: {', '.join(other)}."
@@ -235,13 +227,3 @@ def _warnings(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
 
 def _client_processes(result: Result) -> int:
     return sum(node.clients for node in result.rounds[0].nodes) or 1
-
-
-def _describe_baseline(before: LoadedSuite) -> str:
-    when = f" ({subtitle(before)})" if before.suite is not None else ""
-    return f"The earlier run is {before.path}{when}."
-
-
-def _disks_differ(old: Environment, new: Environment) -> bool:
-    least, most = sorted((old.sync_ms, new.sync_ms))
-    return most > MAX_SYNC_RATIO * least

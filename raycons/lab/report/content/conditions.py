@@ -21,6 +21,7 @@ from raycons.lab.report.elements.formatting import (
 from raycons.lab.report.elements.parts import Table
 from raycons.lab.report.loading import LoadedSuite
 from raycons.util.formatting import format_bytes, format_duration, format_number
+from raycons.util.grouping import group_by
 
 MAX_OTHER_LOAD_PERCENT = 25.0  # Ray and the kernel alone take about 10 % of two cores
 MAX_DISTURBED_SHARE = 0.2  # of the rounds; medians absorb a few
@@ -145,23 +146,17 @@ def leaders(result: Result) -> str:
     return ", ".join(names if len({*names}) > 1 else names[:1])
 
 
-def leader_cells(results: Sequence[Result]) -> list[str]:
-    """The `leaders` for a column; all are empty if they only repeat the parameter `leader`."""
-    cells = [*map(leaders, results)]
-    chosen = [str(result.case.parameters.get("leader")) for result in results]
-    is_news = any(cell and cell != name for cell, name in zip(cells, chosen, strict=True))
-    return cells if is_news else [""] * len(cells)
+def with_members(table: Table, results: Sequence[Result]) -> Table:
+    """Append the `leaders`, unless they only repeat the parameter, and the `client_members`."""
+    if any(leaders(it) not in ("", str(it.case.parameters.get("leader"))) for it in results):
+        table = table.with_column("leader", [*map(leaders, results)])
+    return table.with_column("clients at", [" or ".join(client_members(it)) for it in results])
 
 
 def client_members(result: Result) -> list[str]:
     """The members that the clients of a protocol without a leader used, in any round."""
     members = sorted({taken.client_member for taken in result.rounds if taken.client_member})
     return [member_name(result.case, it) if result.case.labels else f"m{it}" for it in members]
-
-
-def client_cells(results: Sequence[Result]) -> list[str]:
-    """The `client_members` for a column."""
-    return [" or ".join(client_members(result)) for result in results]
 
 
 def hung(result: Result) -> str:
@@ -240,11 +235,8 @@ def placement(reading: LoadedSuite) -> list[Table]:
 
 def _nodes(reading: LoadedSuite) -> list[list[NodeUse]]:
     """For each node, its use in each round."""
-    nodes: dict[tuple[str, str], list[NodeUse]] = {}
-    for result in reading.results:
-        for taken in result.rounds:
-            for use in taken.nodes:
-                nodes.setdefault((use.host, use.node), []).append(use)
+    uses = (use for result in reading.results for taken in result.rounds for use in taken.nodes)
+    nodes = group_by(uses, lambda use: (use.host, use.node))
     return [nodes[key] for key in sorted(nodes)]
 
 

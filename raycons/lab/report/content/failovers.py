@@ -7,7 +7,7 @@ import numpy as np
 import numpy.typing as npt
 
 from raycons.charts.grouped_bars import bar_mark
-from raycons.charts.plot import MAX_SERIES, Line, Point, Style, plot, stacked_bars
+from raycons.charts.plot import MAX_SERIES, Line, Point, plot, stacked_bars
 from raycons.lab.bench.suite.records import Result, Samples
 from raycons.lab.report.elements.curves import (
     MAX_BARS,
@@ -27,7 +27,7 @@ from raycons.lab.report.elements.formatting import (
     remark,
     sentences,
 )
-from raycons.lab.report.elements.parts import LegendEntry, Picture, Table
+from raycons.lab.report.elements.parts import Picture, Table, legend_of
 from raycons.util.formatting import format_duration, format_number
 
 AllSamples = Mapping[str, Mapping[str, Samples]]
@@ -110,10 +110,7 @@ def _phases(results: Sequence[Result]) -> Iterator[Picture]:
     title = "Failover time by phase"
     colors = [protocol_color(result.case) or 0 for result in split]
     key_color = colors[0] if len({*colors}) == 1 else GRAY
-    keys = [
-        LegendEntry(name, bar_mark(Style(key_color, place)))
-        for place, name in enumerate(PHASES.values())
-    ]
+    keys = legend_of([Line(name, (), color=key_color) for name in PHASES.values()], bar_mark)
     svg = stacked_bars(title, "median time, ms", rows, names, list(PHASES.values()), colors)
     yield Picture(title, svg, keys, sentences(common, outcome_notes(results)))
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from raycons.charts.grouped_bars import bar_mark, grouped_rows
-from raycons.charts.plot import MAX_SERIES, Line, Point, styles
+from raycons.charts.plot import MAX_SERIES, Line, Point
 from raycons.lab.bench.suite.records import Case, Result
 from raycons.lab.bench.suite.statistics import MIN_SAMPLES
 from raycons.lab.report.analysis.locations import at_location
@@ -23,7 +23,7 @@ from raycons.lab.report.elements.formatting import (
     reaches_seconds,
     sentences,
 )
-from raycons.lab.report.elements.parts import LegendEntry, Picture, Section, Table
+from raycons.lab.report.elements.parts import Picture, Section, Table, legend_of
 from raycons.lab.report.loading import LoadedSuite
 
 FIGURES = {"p50_ms": "Median latency", "p99_ms": "p99 latency"}
@@ -91,12 +91,8 @@ def location_picture(
     budget_ms: float | None = None,
 ) -> Picture:
     """A group of bars for each place."""
-    legend = [
-        LegendEntry(line.name, bar_mark(style))
-        for line, style in zip(series, styles(series), strict=True)
-    ]
     svg = grouped_rows(title, heading(figure), series, places, covers, budget_ms)
-    return Picture(title, svg, legend, note)
+    return Picture(title, svg, legend_of(series, bar_mark), note)
 
 
 def rough_p99(results: Sequence[Result]) -> str:
@@ -155,18 +151,18 @@ def _distributions(reading: LoadedSuite, groups: Sequence[Sequence[Result]]) -> 
     drawn = [[line for it in group for line in _distribution(reading, it)] for group in groups]
     covers = [point.x for lines in drawn for _, points in lines for point in points]
     for group, lines in zip(groups, drawn, strict=True):
-        pictures = line_pictures(
-            "distribution of latencies",
-            "latency_ms",
-            "operations_percent",
-            lines,
-            marked=False,
-            results=group,
-            max_mixed=len(lines),
-            x_covers=covers,
-        )
-        lost = "Operations without a response are left out." * bool(bound_notes(group))
-        yield from (it._replace(note=sentences(it.note, lost)) for it in pictures if lines)
+        if lines:
+            yield from line_pictures(
+                "distribution of latencies",
+                "latency_ms",
+                "operations_percent",
+                lines,
+                marked=False,
+                results=group,
+                max_mixed=len(lines),
+                x_covers=covers,
+                note="Operations without a response are left out." * bool(bound_notes(group)),
+            )
 
 
 def _distribution(reading: LoadedSuite, result: Result) -> Iterator[tuple[Case, list[Point]]]:

@@ -10,7 +10,7 @@ from raycons.lab.report.analysis.locations import WEIGHTED
 from raycons.lab.report.analysis.lower_bounds import bound_notes
 from raycons.lab.report.analysis.searches import THROUGHPUT, at_common_rate, common_rate_notes
 from raycons.lab.report.analysis.violations import SEPARATE_ROLES
-from raycons.lab.report.content.conditions import client_cells, leader_cells
+from raycons.lab.report.content.conditions import with_members
 from raycons.lab.report.content.peers import OWN_PREFIX
 from raycons.lab.report.elements.curves import bar_chart, numeric_parameters, sweeps, varying_only
 from raycons.lab.report.elements.formatting import (
@@ -171,9 +171,7 @@ def _table(reading: LoadedSuite, rows: Sequence[Row], columns: Sequence[Column])
     )
     for fault, figure, head, _ in columns:
         table = table.with_column(*figure_column(head, [row.get(fault) for row in rows], figure))
-    firsts = [next(iter(row.values())) for row in rows]
-    table = table.with_column("leader", leader_cells(firsts))
-    return table.with_column("clients at", client_cells(firsts))
+    return with_members(table, [next(iter(row.values())) for row in rows])
 
 
 def _loads_and_faults(reading: LoadedSuite) -> tuple[list[Result], list[Result]]:

@@ -1,18 +1,20 @@
 """Pictures of a partition: what the clients of each side got at each level, over time."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 
 import numpy as np
 
-from raycons.charts.plot import Line, Point, Style, legend_mark, plot
+from raycons.charts.plot import Line, Point, legend_mark, plot
 from raycons.lab.bench.suite.records import Result, Samples
 from raycons.lab.report.content.failovers import AllSamples
-from raycons.lab.report.elements.parts import LegendEntry, Picture
+from raycons.lab.report.elements.parts import Picture, legend_of
 
 STEP_S = 0.25
 
-# From the requests of one step, with columns as in `bench.partition`, to a value; None: no point.
-Value = Callable[[Samples], float | None]
+# From the requests of one step, with columns as in `bench.partition`, to a value. NaN leaves a
+# gap, rather than a line through the outage.
+Value = Callable[[Samples], float]
 
 
 def partitions(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
@@ -35,11 +37,7 @@ def partitions(results: Sequence[Result], samples: AllSamples) -> Iterator[Pictu
                 svg = plot(
                     title, "seconds", y_title, lines, marked=False, moments=moments, from_zero=True
                 )
-                keys = [
-                    LegendEntry(line.name, legend_mark(Style(place), marked=False))
-                    for place, line in enumerate(lines)
-                ]
-                yield Picture(title, svg, keys)
+                yield Picture(title, svg, legend_of(lines, partial(legend_mark, marked=False)))
 
 
 def _points(rounds: Mapping[str, Samples], value: Value) -> list[Point]:
@@ -49,21 +47,20 @@ def _points(rounds: Mapping[str, Samples], value: Value) -> list[Point]:
         steps = (requests[:, 0] / STEP_S).astype(int)
         for step in range(int(steps.max()) + 1):
             inside = requests[steps == step]
-            y = value(inside) if len(inside) else None
-            y = np.nan if y is None else y  # a gap, rather than a line through the outage
+            y = value(inside) if len(inside) else np.nan
             points.append(Point((step + 0.5) * STEP_S, y, y, y))
     return points if any(point.is_known for point in points) else []
 
 
-def _answered_percent(requests: Samples) -> float | None:
+def _answered_percent(requests: Samples) -> float:
     return float(100 * np.mean(~np.isnan(requests[:, 1])))
 
 
-def _latency_ms(requests: Samples) -> float | None:
+def _latency_ms(requests: Samples) -> float:
     latencies = requests[~np.isnan(requests[:, 1]), 1]
-    return float(1e3 * np.median(latencies)) if len(latencies) else None
+    return float(1e3 * np.median(latencies)) if len(latencies) else np.nan
 
 
-def _age_s(requests: Samples) -> float | None:
+def _age_s(requests: Samples) -> float:
     ages = requests[~np.isnan(requests[:, 2]), 2]
-    return float(ages.max()) if len(ages) else None
+    return float(ages.max()) if len(ages) else np.nan

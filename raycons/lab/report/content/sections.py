@@ -1,7 +1,7 @@
 """One section for each family of cases that was measured."""
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from raycons.lab.bench.suite.records import Case, Family, Result
@@ -13,7 +13,7 @@ from raycons.lab.report.analysis.searches import (
     common_rate_notes,
 )
 from raycons.lab.report.content.capacity import curve_pictures, curves, usual_limit
-from raycons.lab.report.content.conditions import client_cells, leader_cells, round_settings
+from raycons.lab.report.content.conditions import round_settings, with_members
 from raycons.lab.report.content.failovers import AllSamples, percentiles, timelines, wait_plots
 from raycons.lab.report.content.partition import partitions
 from raycons.lab.report.content.peers import not_interleaved, ratio_pictures
@@ -34,9 +34,10 @@ from raycons.lab.report.elements.formatting import (
 )
 from raycons.lab.report.elements.parts import Picture, Section, Table
 from raycons.lab.report.loading import LoadedSuite
+from raycons.util.grouping import group_by
 
-Draw = Callable[[Sequence[Result], AllSamples], Iterator[Picture]]
-Tabulate = Callable[[Sequence[Result], AllSamples], Iterator[Table]]
+Draw = Callable[[Sequence[Result], AllSamples], Iterable[Picture]]
+Tabulate = Callable[[Sequence[Result], AllSamples], Iterable[Table]]
 
 LATENCIES = ("p50_ms", "p99_ms")
 MAX_FIGURES = 7  # in one table, so that it fits on a desktop
@@ -52,10 +53,8 @@ class SectionSpec(NamedTuple):
 
     title: str
     words: str
-    draw: Draw
-    tabulate: Tabulate = lambda results, samples: iter(
-        ()
-    )  # tables in addition to that of all figures
+    draw: Draw = lambda *_: ()
+    tabulate: Tabulate = lambda *_: ()  # tables in addition to that of all figures
     figures: Mapping[str, str] = {}  # explanations of figures, for those that were measured
 
 
@@ -73,10 +72,8 @@ def _throughput(results: Sequence[Result], samples: AllSamples) -> Iterator[Pict
         if name != "clients":
             yield from plot_by_parameter(results, name, "operations_per_second")
     for name in ("transport", "storage"):
-        loads: dict[object, list[Result]] = {}
-        for result in varying_only(results, [name, "clients"]):
-            loads.setdefault(result.case.parameters.get("clients"), []).append(result)
-        for alike in loads.values():
+        loads = varying_only(results, [name, "clients"])
+        for alike in group_by(loads, lambda it: it.case.parameters.get("clients")).values():
             if len({result.case.parameters.get(name) for result in alike}) > 1:
                 yield from bar_chart(alike, "operations_per_second", f"Throughput by {name}")
 
@@ -88,10 +85,6 @@ def _rate(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
             yield from plot_by_parameter(results, name, figure)
 
 
-def _mix(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
-    yield from bar_chart(results, "operations_per_second", "Throughput")
-
-
 def _growth(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
     for name in numeric_parameters(results):
         for figure in figures(results):
@@ -101,14 +94,6 @@ def _growth(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]
 def _watches(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
     for figure in LATENCIES:
         yield from plot_by_parameter(results, "watchers", figure)
-
-
-def _maps(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
-    yield from bar_chart(results, "ratio", "Units per second, relative to plain Ray tasks")
-
-
-def _peers(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
-    yield from ratio_pictures(results)
 
 
 SECTIONS: dict[Family, SectionSpec] = {
@@ -134,7 +119,7 @@ SECTIONS: dict[Family, SectionSpec] = {
     "mix": SectionSpec(
         "Mixed reads and writes",
         "The YCSB workloads, labeled with the letters from the YCSB paper.",
-        _mix,
+        lambda results, _: bar_chart(results, THROUGHPUT, "Throughput"),
     ),
     "election": SectionSpec(
         "Elections",
@@ -202,20 +187,20 @@ SECTIONS: dict[Family, SectionSpec] = {
         "A job that stores its inputs and results, alternating with plain Ray tasks that run the "
         "same function. Read back is the time a new program takes to fetch all results of the "
         "finished job. Growth is a process's peak memory above its starting level.",
-        _maps,
+        lambda results, _: bar_chart(
+            results, "ratio", "Units per second, relative to plain Ray tasks"
+        ),
     ),
     "peer": SectionSpec(
         "Compared with other systems",
         "The systems ran in alternating rounds on the same host, with the durability shown in the "
         "table. In every system, the clients of one process share its connections. Ratios depend "
         "less on the host than absolute numbers do.",
-        _peers,
+        lambda results, _: ratio_pictures(results),
     ),
 }
 SIMULATED_LOADS = SectionSpec(
-    "Latency",
-    "Each client waits for a response before sending its next request.",
-    lambda results, samples: iter(()),
+    "Latency", "Each client waits for a response before sending its next request."
 )
 
 
@@ -229,11 +214,9 @@ def sections(reading: LoadedSuite) -> list[Section]:
             measured = at_common_rate(
                 [result for result in results if result.rounds or result.outcome]
             )
-            pictures = list(part.draw(measured, reading.samples))
-            tables = [*part.tabulate(measured, reading.samples)]
-            tables += results_tables(measured)
-            measured_ones = _shown_figures(measured)
-            told = [words for name, words in part.figures.items() if name in measured_ones]
+            pictures, shown = [*part.draw(measured, reading.samples)], _shown_figures(measured)
+            tables = [*part.tabulate(measured, reading.samples), *_results_tables(measured, shown)]
+            told = [words for name, words in part.figures.items() if name in shown]
             words = [
                 " ".join([part.words, *told]),
                 *(() if reading.is_grid else round_settings(measured)),  # a grid has a setup
@@ -248,9 +231,8 @@ def sections(reading: LoadedSuite) -> list[Section]:
     return found
 
 
-def results_tables(results: Sequence[Result]) -> Iterator[Table]:
-    """The main figures of all cases, with their spread, in as many tables as they need."""
-    names = _shown_figures(results)
+def _results_tables(results: Sequence[Result], names: Sequence[str]) -> Iterator[Table]:
+    """These figures of all cases, with their spread, in as many tables as they need."""
     count = math.ceil(len(names) / MAX_FIGURES)
     for number in range(count):
         part = names[len(names) * number // count : len(names) * (number + 1) // count]
@@ -280,9 +262,7 @@ def _results_table(title: str, results: Sequence[Result], names: Sequence[str]) 
     table = Table(f"{title}: {cells_text(results)}{shared}", heads, rows)
     for name in names:
         table = table.with_column(*figure_column(heading(name), results, name))
-    table = table.with_column("leader", leader_cells(results))
-    table = table.with_column("clients at", client_cells(results))
-    return table.with_column("limited by", [*map(usual_limit, results)])
+    return with_members(table, results).with_column("limited by", [*map(usual_limit, results)])
 
 
 def _durability(case: Case) -> str:
@@ -300,13 +280,11 @@ def outcome_details(results: Sequence[Result]) -> list[str]:
 
 
 def _problems(results: Sequence[Result]) -> list[str]:
-    shared: dict[tuple[str, str], list[Result]] = {}
-    for result in results:
-        if result.problem:
-            shared.setdefault((result.case.subject, result.problem), []).append(result)
+    shared = group_by(results, lambda it: (it.case.subject, it.problem))
     return [
         f"{', '.join(filter(None, [subject, _describe_cases(alike)]))}: {problem}"
         for (subject, problem), alike in shared.items()
+        if problem
     ]
 
 

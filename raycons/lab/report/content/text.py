@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from raycons.config import RaftSettings
 from raycons.lab.bench.suite.records import CONFIRMATION_FACTOR, Environment
 from raycons.lab.report.content.conditions import hardware, network_rtt_ms, placement, store_disks
-from raycons.lab.report.elements.parts import Table
+from raycons.lab.report.elements.parts import Section, Table
 from raycons.lab.report.loading import OLD_METHOD, LoadedSuite
 from raycons.runtime.cluster.supervision.slow_disks import ENOUGH
 from raycons.util.formatting import format_bytes, format_number
@@ -45,6 +45,12 @@ LIMITS = (
     "A load is limited by the clients or by a member if one such process used at least 85 % of a "
     "core. Otherwise, it is limited by the host if all cores of a host were that busy."
 )
+
+
+def closing_sections(reading: LoadedSuite) -> Iterator[Section]:
+    """How and where the run was measured."""
+    yield Section("method", "Method", methodology(reading))
+    yield Section("environment", "Environment", [], tables=environment(reading))
 
 
 def methodology(reading: LoadedSuite) -> list[str]:

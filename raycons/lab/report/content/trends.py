@@ -1,10 +1,9 @@
 """The first charts of a grid: each measure against each numeric axis that was varied."""
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import numpy as np
-from msgspec.structs import replace
 
 from raycons.charts.plot import MAX_SERIES, Point
 from raycons.lab.bench.suite.records import Case, Result
@@ -21,6 +20,7 @@ from raycons.lab.report.elements.curves import (
     pooled_samples,
     rate_note,
     sweeps,
+    without_parameters,
 )
 from raycons.lab.report.elements.formatting import ROLES, listed, sentences, title_text
 from raycons.lab.report.elements.parts import Picture
@@ -65,7 +65,7 @@ def trend_pictures(trend: Trend) -> Iterator[Picture]:
         for it, _ in lines
     }
     is_mixed = len(points) == len({case.subject for case, _ in lines})
-    for picture in line_pictures(
+    return line_pictures(
         title,
         along,
         measure,
@@ -75,8 +75,8 @@ def trend_pictures(trend: Trend) -> Iterator[Picture]:
         results=results,
         max_mixed=MAX_SERIES if is_mixed else 0,
         figure="p50_ms" if measure == "failover_ms" else measure,
-    ):
-        yield picture._replace(note=sentences(picture.note, note))
+        note=note,
+    )
 
 
 def _trend(
@@ -110,11 +110,11 @@ def _trend(
 def _lines(results: Sequence[Result], along: str) -> tuple[list[ParameterSweep], str]:
     """Cases that differ only on this axis, or else also in what is tied to it, with a note."""
     if along == "read_share":
-        results = _without(results, ["operation"])  # the same in words
+        results = without_parameters(results, ["operation"])  # the same in words
     if found := sweeps(results, along):
         return found, ""
     tied = _tied_parameters(results, along)
-    loose = _without(results, tied)
+    loose = without_parameters(results, tied)
     if len({(one.case.subject, *one.case.parameters.items()) for one in loose}) < len(loose):
         return [], ""  # a line would have several points at one value
     return sweeps(loose, along), f"Also varied along the axis: {', '.join(map(title_text, tied))}."
@@ -129,14 +129,6 @@ def _tied_parameters(results: Sequence[Result], along: str) -> list[str]:
     if along in ROLES and any(result.case.locations for result in results):
         names.append("connections")
     return [name for name in names if name != along and len({it.get(name) for it in cases}) > 1]
-
-
-def _without(results: Sequence[Result], names: Collection[str]) -> list[Result]:
-    def reduced(case: Case) -> Case:
-        kept = {name: value for name, value in case.parameters.items() if name not in names}
-        return replace(case, parameters=kept)
-
-    return [replace(result, case=reduced(result.case)) for result in results]
 
 
 def _earlier_points(

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from raycons.charts.plot import MAX_SERIES, Line, Point, bars, legend_mark, plot, styles
 from raycons.lab.bench.suite.records import Case, Result, Samples
@@ -31,6 +32,7 @@ from raycons.lab.report.elements.formatting import (
 )
 from raycons.lab.report.elements.parts import LegendEntry, Picture
 from raycons.util.formatting import format_duration, format_short
+from raycons.util.grouping import group_by
 
 CDF_STEPS = 120  # the points of a line; more would be invisible
 MAX_BARS = 12  # in a picture
@@ -46,12 +48,8 @@ class ParameterSweep(NamedTuple):
 
 def numeric_parameters(results: Iterable[Result]) -> list[str]:
     """The parameters with numbers, in the order of their appearance."""
-    names: dict[str, None] = {}
-    for result in results:
-        for name, value in result.case.parameters.items():
-            if not isinstance(value, str | bool):
-                names[name] = None
-    return list(names)
+    given = (item for result in results for item in result.case.parameters.items())
+    return [*{name: None for name, value in given if not isinstance(value, str | bool)}]
 
 
 def sweeps(results: Sequence[Result], along: str) -> list[ParameterSweep]:
@@ -63,12 +61,8 @@ def sweeps(results: Sequence[Result], along: str) -> list[ParameterSweep]:
         if not isinstance(value, str | bool):
             key = (result.case.subject, frozenset(values.items()))
             groups.setdefault(key, {})[value] = result
-    found = []
-    for group in groups.values():
-        if len(group) > 1:
-            ordered = [group[value] for value in sorted(group)]
-            found.append(ParameterSweep(ordered[0].case, ordered))
-    return found
+    lines = ([group[value] for value in sorted(group)] for group in groups.values())
+    return [ParameterSweep(line[0].case, line) for line in lines if len(line) > 1]
 
 
 def panels(cases: Sequence[Case], without: str = "", limit: int = MAX_SERIES) -> list[list[int]]:
@@ -86,12 +80,18 @@ def panels(cases: Sequence[Case], without: str = "", limit: int = MAX_SERIES) ->
         pictures = -(-len(cases) // limit)
         return [part.tolist() for part in np.array_split(np.arange(len(cases)), pictures)]
     trait = min(parting, key=lambda values: len(set(values)))
-    dealt = []
-    for value in dict.fromkeys(trait):
-        part = [number for number, own in enumerate(trait) if own == value]
-        inner = panels([cases[number] for number in part], without, limit)
-        dealt += [[part[number] for number in panel] for panel in inner]
-    return dealt
+    return _panels_of_parts(cases, trait, without, limit)
+
+
+def _panels_of_parts(
+    cases: Sequence[Case], keys: Sequence[object], without: str, limit: int
+) -> list[list[int]]:
+    """The `panels` of the cases that have the same key, one key after the other."""
+    return [
+        [part[number] for number in panel]
+        for part in group_by(range(len(cases)), keys.__getitem__).values()
+        for panel in panels([cases[number] for number in part], without, limit)
+    ]
 
 
 def line_panels(
@@ -99,15 +99,9 @@ def line_panels(
 ) -> list[list[int]]:
     """As `panels`, but a protocol with several lines gets its own picture in a crowded plot."""
     counts = Counter(case.subject for case in cases)
-    parts: dict[str | None, list[int]] = {}
-    for number, case in enumerate(cases):
-        is_apart = len(cases) > max_mixed and counts[case.subject] > 1
-        parts.setdefault(case.subject if is_apart else None, []).append(number)
-    return [
-        [part[number] for number in panel]
-        for part in parts.values()
-        for panel in panels([cases[number] for number in part], without)
-    ]
+    is_crowded = len(cases) > max_mixed
+    keys = [case.subject if is_crowded and counts[case.subject] > 1 else None for case in cases]
+    return _panels_of_parts(cases, keys, without, MAX_SERIES)
 
 
 def plot_by_parameter(results: Sequence[Result], along: str, figure: str) -> Iterator[Picture]:
@@ -120,8 +114,8 @@ def plot_by_parameter(results: Sequence[Result], along: str, figure: str) -> Ite
     on_axis = [result for result in results if along in result.case.parameters]
     is_failover = any(result.case.family == "election" for result in drawn)
     title = f"{'failover' if is_failover else title_text(figure)} against {title_text(along)}"
-    for picture in line_pictures(title, along, figure, lines, along, results=on_axis):
-        yield picture._replace(note=sentences(picture.note, rate_note(drawn, figure)))
+    note = rate_note(drawn, figure)
+    return line_pictures(title, along, figure, lines, along, results=on_axis, note=note)
 
 
 def parameter_point(result: Result, along: str, figure: str) -> Point:
@@ -189,15 +183,25 @@ def varying_only(results: Sequence[Result], varied: Collection[str]) -> list[Res
     ]
 
 
+def without_parameters(results: Sequence[Result], names: Collection[str]) -> list[Result]:
+    """The same results, whose cases lack these parameters."""
+
+    def reduced(case: Case) -> Case:
+        kept = {name: value for name, value in case.parameters.items() if name not in names}
+        return replace(case, parameters=kept)
+
+    return [replace(result, case=reduced(result.case)) for result in results]
+
+
 def bar_chart(results: Sequence[Result], figure: str, title: str) -> Iterator[Picture]:
     """One bar for each case, for cases without a common numeric parameter."""
     whole = [it for it in results if it.values(figure) or missing_reason(it, figure)]
     cases = [result.case for result in whole]
     highest = [figure_spread(result, figure).max for result in whole if result.values(figure)]
     for panel in panels(cases, limit=MAX_BARS) if cases else ():
-        common, names = common_and_distinct([cases[number] for number in panel])
-        rows = [_bar(whole[number], figure) for number in panel]
         shown = [whole[number] for number in panel]
+        common, names = common_and_distinct([result.case for result in shown])
+        rows = [_bar(result, figure) for result in shown]
         names = [
             name + _bound_suffix([row]) + peak_latency(result, figure)
             for name, row, result in zip(names, rows, shown, strict=True)
@@ -244,11 +248,12 @@ def line_pictures(
     max_mixed: int = MAX_MIXED_LINES,
     figure: str = "",
     x_covers: Sequence[float] = (),
+    note: str = "",
 ) -> Iterator[Picture]:
     """Draw a line for each case, and its `earlier` one, in pictures that share their scales.
 
     The notes name those `results` that lack their `figure`, or have a remark on it. The
-    `figure` is `y` by default.
+    `figure` is `y` by default. Each note ends with `note`.
     """
     categories: list[str] = []
     if x == "conflicts":  # the usual shares are 0, 2 and 100 %, which no scale would separate
@@ -285,8 +290,8 @@ def line_pictures(
         )
         shown = [it for it in results if it.case.subject in own]
         uneven = remark_notes(shown, figure or y) if len(subjects) > 1 else ""
-        note = sentences(common, outcome_notes(shown, figure or y), uneven)
-        yield Picture(own_title, svg, _legend(drawn, categories, marked=marked), note)
+        notes = sentences(common, outcome_notes(shown, figure or y), uneven, note)
+        yield Picture(own_title, svg, _legend(drawn, categories, marked=marked), notes)
 
 
 def _at_positions(

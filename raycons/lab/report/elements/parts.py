@@ -1,7 +1,9 @@
 """The parts of a report, before they become HTML or Markdown."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
+
+from raycons.charts.plot import Line, Style, styles
 
 
 class LegendEntry(NamedTuple):
@@ -9,6 +11,11 @@ class LegendEntry(NamedTuple):
 
     name: str
     mark: str
+
+
+def legend_of(lines: Sequence[Line], mark: Callable[[Style], str]) -> list[LegendEntry]:
+    """An entry for each line of a plot, with the sample that `mark` draws of its style."""
+    return [LegendEntry(it.name, mark(look)) for it, look in zip(lines, styles(lines), strict=True)]
 
 
 class Picture(NamedTuple):

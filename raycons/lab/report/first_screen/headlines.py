@@ -17,6 +17,7 @@ from raycons.lab.report.elements.formatting import (
 )
 from raycons.lab.report.loading import LoadedSuite
 from raycons.util.formatting import format_duration, format_number, format_short
+from raycons.util.grouping import group_by
 
 VARIED = ("clients", "operation", "read_share")  # loads of the headlines may differ in these
 
@@ -91,11 +92,8 @@ def _of_family(results: Sequence[Result], family: Family) -> list[Result]:
 
 def _load_headlines(results: Sequence[Result]) -> Iterator[Headline]:
     """For each operation, the highest throughput and the lowest latency of the usual cluster."""
-    operations: dict[str, list[Result]] = {}
-    for result in varying_only(results, VARIED):
-        if result.values(THROUGHPUT):
-            operation = str(result.case.parameters.get("operation", "operation"))
-            operations.setdefault(operation, []).append(result)
+    loads = (result for result in varying_only(results, VARIED) if result.values(THROUGHPUT))
+    operations = group_by(loads, lambda it: it.case.parameters.get("operation", "operation"))
     for operation, alike in operations.items():
         most = max(alike, key=lambda result: result.value(THROUGHPUT))
         figure = f"{format_number(most.value(THROUGHPUT))}/s"
@@ -134,11 +132,10 @@ def _fault_headlines(results: Sequence[Result]) -> Iterator[Headline]:
     """The wait after each fault on the usual cluster."""
     for result in varying_only(results, ["fault"]):
         if result.values("p50_ms"):
-            fault = result.case.parameters.get("fault", "unknown")
-            yield Headline(
-                format_duration(result.value("p50_ms")),
-                f"median failover; fault: {fault}{_timeout_suffix(result)}",
-            )
+            given = result.case.parameters
+            timeout = f", {format_parameter(TIMEOUT, given[TIMEOUT])}" if TIMEOUT in given else ""
+            words = f"median failover; fault: {given.get('fault', 'unknown')}{timeout}"
+            yield Headline(format_duration(result.value("p50_ms")), words)
 
 
 def _election_headlines(results: Sequence[Result]) -> Iterator[Headline]:
@@ -174,8 +171,3 @@ def _ratio_rank(ratio: Ratio) -> tuple[bool, float]:
     given = ratio.other.case.parameters
     clients = given.get("clients", 0)
     return given.get("operation") == "write", 0.0 if isinstance(clients, str) else clients
-
-
-def _timeout_suffix(result: Result) -> str:
-    timeout = result.case.parameters.get(TIMEOUT)
-    return "" if timeout is None else f", {format_parameter(TIMEOUT, timeout)}"

@@ -26,7 +26,13 @@ from raycons.lab.report.content.overview import CLUSTER, varies_places
 from raycons.lab.report.content.peers import OWN_PREFIX
 from raycons.lab.report.content.text import SIMULATION
 from raycons.lab.report.content.trends import trend_pictures, trends
-from raycons.lab.report.elements.curves import bar_chart, distributions, line_panels, varying_only
+from raycons.lab.report.elements.curves import (
+    bar_chart,
+    distributions,
+    line_panels,
+    varying_only,
+    without_parameters,
+)
 from raycons.lab.report.elements.formatting import common_and_distinct, listed, remark
 from raycons.lab.report.elements.parts import Picture
 from raycons.lab.report.first_screen.common_point import GridPoint, at_common_point, distance
@@ -46,6 +52,7 @@ from raycons.lab.report.first_screen.operating_points import (
 )
 from raycons.lab.report.loading import LoadedSuite
 from raycons.util.formatting import format_duration, format_number
+from raycons.util.grouping import group_by
 
 OTHERS = "Other results"  # the title of `Highlights.others`
 
@@ -70,9 +77,7 @@ def highlights(reading: LoadedSuite, before: LoadedSuite | None = None) -> Highl
     """A card for each protocol, all at one point of the grid. The charts also show `before`."""
     loads, faults = _loads(reading), _faults(reading)
     found = curves(loads)
-    groups: dict[tuple[str, object], list[Curve]] = {}
-    for curve in found:
-        groups.setdefault((curve.case.subject, curve.case.parameters.get(BOUND)), []).append(curve)
+    groups = group_by(found, lambda it: (it.case.subject, it.case.parameters.get(BOUND)))
     point, best = at_common_point([*groups.values()])
     cards = {
         key: Card(
@@ -145,11 +150,7 @@ def _fit_one_picture(cases: Sequence[Case]) -> bool:
 
 def _failover_bars(faults: Sequence[Result], earlier: EarlierRun) -> Iterator[Picture]:
     """A bar for each protocol and fault. As on the cards, its name stands for its cluster."""
-    results = []
-    for result in faults:
-        case = result.case
-        own = {name: value for name, value in case.parameters.items() if name not in CLUSTER}
-        results.append(replace(result, case=replace(case, parameters=own)))
+    results = without_parameters(faults, CLUSTER)
     kinds = dict.fromkeys(f"a {_fault_name(result)}" for result in faults)
     return _median_bars(results, earlier, f"Median failover after {listed(kinds, 'or')}")
 
@@ -171,14 +172,14 @@ def _uncovered(
         ("election", ("fault",), "fault", faults),
     ):
         values = {result.case.parameters.get(name) for result in covered}
-        usual = varying_only([*_measured(reading, family)], varied)
+        usual = varying_only(_measured(reading, family), varied)
         yield from (result for result in usual if result.case.parameters.get(name) not in values)
     families = ("peer",) if loads or faults else ("peer", "simulated-election")
     yield from (result for result in reading.results if result.case.family in families)
 
 
 def _loads(reading: LoadedSuite) -> list[Result]:
-    closed, at_rates = [*_measured(reading, "throughput")], [*_measured(reading, "rate")]
+    closed, at_rates = _measured(reading, "throughput"), _measured(reading, "rate")
     if reading.is_grid:
         return closed + at_rates
     searches = [*filter(is_search, at_rates)]
@@ -187,14 +188,18 @@ def _loads(reading: LoadedSuite) -> list[Result]:
 
 def _faults(reading: LoadedSuite) -> list[Result]:
     """All cases of a small grid; otherwise the first of each protocol, with the same fault."""
-    faults = [*_measured(reading, "election")]
+    faults = _measured(reading, "election")
     if reading.is_grid and _fit_one_picture([result.case for result in faults]):
         return faults
-    first: dict[str, Result] = {}
-    for result in faults:
-        if result.case.parameters.get("fault") == faults[0].case.parameters.get("fault"):
-            first.setdefault(result.case.subject, result)
-    return [*first.values()]
+    return next(iter(_first_cases_by_fault(faults)), [])
+
+
+def _first_cases_by_fault(faults: Sequence[Result]) -> list[list[Result]]:
+    """For each fault, the first case of each protocol."""
+    return [
+        [own[0] for own in group_by(alike, lambda it: it.case.subject).values()]
+        for alike in group_by(faults, lambda it: it.case.parameters.get("fault")).values()
+    ]
 
 
 def _shared_faults(reading: LoadedSuite) -> list[Result]:
@@ -202,20 +207,17 @@ def _shared_faults(reading: LoadedSuite) -> list[Result]:
     shown = _faults(reading)
     if reading.is_grid or len(shown) < 2:
         return []
-    first: dict[object, dict[str, Result]] = {}
-    for result in _measured(reading, "election"):
-        by_subject = first.setdefault(result.case.parameters.get("fault"), {})
-        by_subject.setdefault(result.case.subject, result)
     subjects = {result.case.subject for result in shown}
-    further = [*first.values()][1:]
-    return [one for alike in further if alike.keys() == subjects for one in alike.values()]
+    further = _first_cases_by_fault(_measured(reading, "election"))[1:]
+    return [it for own in further if {one.case.subject for one in own} == subjects for it in own]
 
 
-def _measured(reading: LoadedSuite, family: str) -> Iterator[Result]:
-    for result in reading.results:
-        if result.case.family == family and (result.rounds or result.outcome):
-            subject = result.case.subject.removeprefix(f"{OWN_PREFIX}, ")
-            yield replace(result, case=replace(result.case, subject=subject))
+def _measured(reading: LoadedSuite, family: str) -> list[Result]:
+    return [
+        replace(it, case=replace(it.case, subject=it.case.subject.removeprefix(f"{OWN_PREFIX}, ")))
+        for it in reading.results
+        if it.case.family == family and (it.rounds or it.outcome)
+    ]
 
 
 def _name(curve: Curve, found: Sequence[Curve]) -> str:
@@ -242,11 +244,9 @@ def _distinction(case: Case, cases: Sequence[Case]) -> str:
 def _failover(subject: str, point: GridPoint, reading: LoadedSuite) -> Iterator[Headline]:
     """A protocol's faults nearest to `point`, and those that all cards share."""
     faults = _measured(reading, "election") if reading.is_grid else _faults(reading)
-    by_fault: dict[str, list[Result]] = {}
-    for result in faults:
-        if result.case.subject == subject:
-            by_fault.setdefault(_fault_name(result), []).append(result)
-    for alike in by_fault.values():
+    for alike in group_by(
+        (it for it in faults if it.case.subject == subject), _fault_name
+    ).values():
         if own := [result for result in alike if result.values("p50_ms")]:
             result = min(own, key=lambda it: distance(it.case, point))
             yield _failover_headline(result, _distinction(result.case, [it.case for it in alike]))
@@ -265,19 +265,20 @@ def _failover_headline(result: Result, label: str = "") -> Headline:
 
 def _outcomes(subject: str, reading: LoadedSuite) -> Iterator[Headline]:
     """What a protocol showed instead of numbers, even if only in cases that its card omits."""
-    groups: dict[str, list[Result]] = {}
-    for result in reading.results:
-        if result.case.subject.removeprefix(f"{OWN_PREFIX}, ") == subject:
-            is_fault = "fault" in result.case.parameters
-            when = f"after a {_fault_name(result)}" if is_fault else "under load"
-            groups.setdefault(when, []).append(result)
-    for when, alike in groups.items():
+    own = (
+        it for it in reading.results if it.case.subject.removeprefix(f"{OWN_PREFIX}, ") == subject
+    )
+    for when, alike in group_by(own, _occasion).items():
         for outcome, count in Counter(it.outcome for it in alike if it.outcome).items():
             share = f", in {count} of {len(alike)} cases" if count < len(alike) else ""
             yield Headline(outcome, when + share)
         if stuck := [*filter(hung, alike)]:
             share = f", in {len(stuck)} of {len(alike)} cases" if len(stuck) < len(alike) else ""
             yield Headline(hung(stuck[0]), f"hung or failed {when}{share}")
+
+
+def _occasion(result: Result) -> str:
+    return f"after a {_fault_name(result)}" if "fault" in result.case.parameters else "under load"
 
 
 def _fault_name(result: Result) -> str:

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from itertools import chain
 
+from raycons.charts.saving import data_uri
 from raycons.lab.bench.suite.records import (
     NEVER_RECOVERED,
     NO_LEADER,
@@ -14,8 +15,6 @@ from raycons.lab.bench.suite.records import (
     NO_SUCH_OPERATION,
 )
 from raycons.lab.report.analysis.differences import METHOD, differences
-from raycons.lab.report.analysis.labeling import labeled
-from raycons.lab.report.analysis.locations import weighted
 from raycons.lab.report.analysis.noise import Significance
 from raycons.lab.report.analysis.regressions import (
     changes,
@@ -29,7 +28,7 @@ from raycons.lab.report.content.conditions import caveats, distortions, hung_cli
 from raycons.lab.report.content.latencies import latency_sections
 from raycons.lab.report.content.overview import overview, swept
 from raycons.lab.report.content.sections import failures_table, sections
-from raycons.lab.report.content.text import environment, methodology, subtitle
+from raycons.lab.report.content.text import closing_sections, subtitle
 from raycons.lab.report.elements.formatting import FEW_SAMPLES, sentences
 from raycons.lab.report.elements.parts import ExperimentReport, Picture, Section, Table
 from raycons.lab.report.elements.standalone import standalone_svg
@@ -39,7 +38,6 @@ from raycons.lab.report.first_screen.highlights import OTHERS, Card, highlights
 from raycons.lab.report.first_screen.shared_setup import setup, shared_text
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.output.archive import Archive
-from raycons.lab.report.output.rows import to_csv
 from raycons.lab.report.output.style import MAX_COLUMNS, STYLE
 
 # Prevents loading anything, even by mistake.
@@ -81,35 +79,36 @@ class _Charts:
 
 def page(
     reading: LoadedSuite,
+    before: LoadedSuite | None,
+    pictures: Sequence[Picture],
+    rows: str,
     archive: Archive,
-    before: LoadedSuite | None = None,
-    pictures: Sequence[Picture] = (),
 ) -> str:
     """The whole page.
 
     Args:
-        reading: what to report.
-        archive: its raw data, to download from the page.
-        before: another run, to compare with.
+        reading: what to report, which is `labeled`.
+        before: another run to compare with, which is `weighted`.
         pictures: complete SVG documents, to show below the first charts.
+        rows: the results as CSV, to download from the page.
+        archive: the raw data, likewise.
     """
-    stored, reading = reading, labeled(reading)
-    parts = [*breakdown_sections(reading), *latency_sections(reading), *sections(reading)]
+    parts = [
+        *([comparison(before, reading)] if before else ()),
+        *breakdown_sections(reading),
+        *latency_sections(reading),
+        *sections(reading),
+        *closing_sections(reading),
+    ]
     charts = _Charts(shared_text(reading))
-    if before is not None:
-        before = weighted(before)
-        parts.insert(0, comparison(before, reading))
-    ends = (("method", "Method"), ("environment", "Environment"), ("data", "Raw data"))
-    links = [(part.anchor, part.title) for part in parts] + list(ends)
+    links = [(part.anchor, part.title) for part in parts] + [("data", "Raw data")]
     body = [
         *_opening(reading, before, pictures, charts),
         '<nav aria-label="Contents"><ul>',
         *(f'<li><a href="#{anchor}">{_escape(words)}</a></li>' for anchor, words in links),
         "</ul></nav>",
         *(line for part in parts for line in _section(part, charts)),
-        *_section(Section("method", "Method", methodology(reading)), charts),
-        *_section(Section("environment", "Environment", [], tables=environment(reading)), charts),
-        *_data(stored, archive),
+        *_data(reading, rows, archive),
     ]
     return _document("raycons benchmark report", subtitle(reading), "results", body)
 
@@ -143,13 +142,13 @@ def _document(title: str, below_title: str, first_anchor: str, body: Sequence[st
 
 
 def notebook_view(reading: LoadedSuite) -> str:
-    """The ranking, the highlights, the comparison and the latencies, for a notebook."""
-    named = labeled(reading)
-    charts = _Charts(shared_text(named))
-    shown = chain(breakdown_sections(named), latency_sections(named))
+    """The ranking, the highlights, the comparison and the latencies of a labeled run."""
+    charts = _Charts(shared_text(reading))
+    shown = chain(breakdown_sections(reading), latency_sections(reading))
     parts = (_section(part, charts) for part in shown)
-    body = "\n".join(chain(_opening(named, None, (), charts), *parts))
-    return framed(f"<!doctype html><style>{STYLE}</style><main>{body}</main>", excerpt(reading))
+    body = "\n".join(chain(_opening(reading, None, (), charts), *parts))
+    document = f"<!doctype html><style>{STYLE}</style><main>{body}</main>"
+    return framed(document, excerpt(reading, None))
 
 
 def framed(document: str, substitute: str) -> str:
@@ -167,13 +166,12 @@ def framed(document: str, substitute: str) -> str:
     )
 
 
-def excerpt(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
+def excerpt(reading: LoadedSuite, before: LoadedSuite | None) -> str:
     """The first chart and the main table, in the HTML that an untrusted notebook keeps."""
-    reading = labeled(reading)
     found, parts = answers(reading), [*overview(reading)] or sections(reading)
     pictures = [
         *(answer.picture for answer in found if before is None),
-        *highlights(reading, before and weighted(before)).pictures,
+        *highlights(reading, before).pictures,
         *(it for part in parts for it in part.pictures),
     ]
     lines = [*violation_notes(reading.results), *distortions(reading), *_failures(reading)]
@@ -181,10 +179,10 @@ def excerpt(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
     lines += (answer.sentence for answer in found)
     lines += filter(None, [*caveats(reading), shared_text(reading)])
     if before is not None:
-        lines.append(summarize_changes(changes(weighted(before).results, reading.results)))
+        lines.append(summarize_changes(changes(before.results, reading.results)))
     shown = [*map(_paragraph, lines)]
     for picture in pictures[:1]:
-        address = _data_uri(standalone_svg(picture))
+        address = data_uri(standalone_svg(picture))
         shown.append(f'<img src="{address}" alt="{_escape(picture.title)}">')
     for table in [*(it.best for it in found), *(it for part in parts for it in part.tables)][:1]:
         heads = "".join(f"<th>{_escape(head)}</th>" for head in table.heads)
@@ -315,12 +313,12 @@ def _picture(picture: Picture, shared: str) -> str:
     keys = "".join(f"<li>{key.mark}<span>{_marked(key.name)}</span></li>" for key in picture.legend)
     alone = picture._replace(note=sentences(picture.note, shared))
     legend = f'<ul class="legend">{keys}</ul>' if keys else ""
-    return _figure(picture, picture.svg + legend, _data_uri(standalone_svg(alone)))
+    return _figure(picture, picture.svg + legend, data_uri(standalone_svg(alone)))
 
 
 def _image(picture: Picture) -> str:
     """A complete SVG document, as an image, so that its style and the page's stay apart."""
-    address = _data_uri(picture.svg)
+    address = data_uri(picture.svg)
     return _figure(picture, f'<img src="{address}" alt="{_escape(picture.title)}">', address)
 
 
@@ -333,10 +331,6 @@ def _figure(picture: Picture, content: str, address: str) -> str:
     )
     caption = f"{download}<h3>{_marked(picture.title)}</h3>{note}"
     return f"<figure><figcaption>{caption}</figcaption>{content}</figure>"
-
-
-def _data_uri(svg: str) -> str:
-    return f"data:image/svg+xml;base64,{base64.b64encode(svg.encode()).decode()}"
 
 
 def _table(table: Table, *, has_gap: bool, is_folded: bool = False) -> str:
@@ -382,11 +376,11 @@ def _detail(match: re.Match[str]) -> str:
     return f"<small{kind}>{match[0]}</small>"
 
 
-def _data(reading: LoadedSuite, archive: Archive) -> Iterator[str]:
+def _data(reading: LoadedSuite, rows: str, archive: Archive) -> Iterator[str]:
     name = f"{reading.path.resolve().name}.zip"
     content = base64.b64encode(archive.content).decode()
     yield '<section id="data" aria-labelledby="data-title"><h2 id="data-title">Raw data</h2>'
-    rows = base64.b64encode(to_csv(reading.results).encode()).decode()
+    rows = base64.b64encode(rows.encode()).decode()
     yield (
         f'<p><a download="results.csv" href="data:text/csv;base64,{rows}">Download results.csv</a>:'
         " one row per case and round, including the metrics that the tables omit.</p>"

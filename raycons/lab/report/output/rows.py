@@ -44,7 +44,7 @@ def case_columns(case: Case, broken: Mapping[str, Violation]) -> Row:
         **({"max_p99_ms": case.max_p99_ms} if case.max_p99_ms else {}),
         **_load_columns(case),
         **({"pre_vote": False} if "pre_vote" in case.parameters else {}),
-        **_leader_label(case, case.parameters.get("leader")),
+        **_member_label(case, case.parameters.get("leader")),
         **(rate_columns(None) if case.parameters.get("offered_per_second") == AUTO else {}),
         "roles": roles_text(case.parameters) or "none",
         "fault": case.parameters.get("fault", "none"),
@@ -83,10 +83,10 @@ def round_rows(results: Sequence[Result]) -> list[Row]:
                     row["limited_by"] = part.limited_by
                 if taken.leader is not None:
                     row |= {"leader": taken.leader, "leader_changed": taken.leader_changed}
-                    row |= _leader_label(result.case, taken.leader)
+                    row |= _member_label(result.case, taken.leader)
                 if taken.new_leader is not None:
                     row["new_leader"] = taken.new_leader
-                    row |= _leader_label(result.case, taken.new_leader, "new_leader_label")
+                    row |= _member_label(result.case, taken.new_leader, "new_leader_label")
                 row |= _location_columns(result.case, taken, part)
                 if taken.linearizable is not None:
                     row["linearizable"] = taken.linearizable
@@ -120,9 +120,9 @@ def _omitted_columns(case: Case, varied: set[str]) -> Row:
     return {name: value for name, value in defaults.items() if name in varied - ignored}
 
 
-def _leader_label(case: Case, leader: Value | None, column: str = "leader_label") -> Row:
-    if isinstance(leader, int) and leader <= len(case.labels):
-        return {column: case.labels[leader - 1]}
+def _member_label(case: Case, member: Value | None, column: str = "leader_label") -> Row:
+    if isinstance(member, int) and member <= len(case.labels):
+        return {column: case.labels[member - 1]}
     return {}
 
 
@@ -130,9 +130,7 @@ def _location_columns(case: Case, taken: Round, part: Round | RateStep) -> Row:
     """Where the clients were, and the latency at each of their locations."""
     row: Row = {}
     if member := taken.client_member:
-        row["client_member"] = member
-        if member <= len(case.labels):
-            row["client_member_label"] = case.labels[member - 1]
+        row = {"client_member": member, **_member_label(case, member, "client_member_label")}
     if isinstance(part, Round) or part.rate == taken.confirmed_rate:
         for name in ("p50_ms", "p99_ms"):
             row |= {f"{name}_{at}": it[name] for at, it in taken.by_location.items() if name in it}

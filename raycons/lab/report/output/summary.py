@@ -1,32 +1,26 @@
 """The report in Markdown, for a pull request or a chat: the highlights and the tables."""
 
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from raycons.lab.report.analysis.differences import METHOD, differences
-from raycons.lab.report.analysis.labeling import labeled
-from raycons.lab.report.analysis.locations import weighted
 from raycons.lab.report.analysis.regressions import comparison, method_warnings
 from raycons.lab.report.analysis.violations import violation_notes
 from raycons.lab.report.content.conditions import caveats, distortions, hung_clients
 from raycons.lab.report.content.latencies import latency_sections
 from raycons.lab.report.content.overview import overview, swept
 from raycons.lab.report.content.sections import sections
-from raycons.lab.report.content.text import environment, methodology, subtitle
+from raycons.lab.report.content.text import closing_sections, subtitle
 from raycons.lab.report.elements.parts import ExperimentReport, Section, Table
 from raycons.lab.report.first_screen.best_setups import answers
-from raycons.lab.report.first_screen.headlines import Headline, describe_claim
+from raycons.lab.report.first_screen.headlines import describe_claim
 from raycons.lab.report.first_screen.highlights import OTHERS, Card, highlights
 from raycons.lab.report.first_screen.shared_setup import setup
 from raycons.lab.report.loading import LoadedSuite
 
 
-def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
-    """The whole text; `before` is another run, to compare with."""
-    reading = labeled(reading)
-    parts = [*(it for it in latency_sections(reading) if it.tables), *sections(reading)]
-    if before is not None:
-        parts.insert(0, comparison(weighted(before), reading))
+def summary(reading: LoadedSuite, before: LoadedSuite | None) -> str:
+    """The whole text. The arguments are those of `page`."""
     warnings = [
         *violation_notes(reading.results),
         *hung_clients(reading.results),
@@ -42,9 +36,10 @@ def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
         *_ranking(reading),
         *_highlights(reading),
         *_sections(setup(reading)),
-        *_axes(reading),
-        *_sections(overview(reading)),
     ]
+    if axes := swept(reading):
+        lines += ["", "## Axes", "", *_bullets(axes)]
+    lines += _sections(overview(reading))
     if found := differences(reading):
         lines += ["", "## Differences", ""]
         for change, effects in found:
@@ -52,15 +47,12 @@ def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
             lines += [f"  - {_escape_markdown(effect)}" for effect in effects]
         lines += ["", METHOD]
     if reading.problems:
-        lines += [
-            "",
-            "Some results could not be read:",
-            "",
-            *(f"- {_escape_markdown(one)}" for one in reading.problems),
-        ]
-    parts += [
-        Section("method", "Method", methodology(reading)),
-        Section("environment", "Environment", [], tables=environment(reading)),
+        lines += ["", "Some results could not be read:", "", *_bullets(reading.problems)]
+    parts = [
+        *([comparison(before, reading)] if before else ()),
+        *(it for it in latency_sections(reading) if it.tables),
+        *sections(reading),
+        *closing_sections(reading),
     ]
     return "\n".join([*lines, *_sections(parts)]) + "\n"
 
@@ -83,18 +75,10 @@ def _highlights(reading: LoadedSuite) -> Iterator[str]:
         yield from ("", "## Highlights", "")
     for card in (*found.cards, *([Card(OTHERS, found.others)] if found.others else ())):
         yield f"- {_escape_markdown(card.name)}"
-        yield from (f"  - {_headline(one)}" for one in card.figures)
-    yield from (f"- {_escape_markdown(describe_claim(claim))}" for claim in reading.claims)
+        for figure, words in card.figures:
+            yield f"  - **{_escape_markdown(figure)}** {_escape_markdown(words)}"
+    yield from _bullets(map(describe_claim, reading.claims))
     yield from ("", _escape_markdown(found.note))
-
-
-def _headline(headline: Headline) -> str:
-    return f"**{_escape_markdown(headline.figure)}** {_escape_markdown(headline.words)}"
-
-
-def _axes(reading: LoadedSuite) -> Iterator[str]:
-    if axes := swept(reading):
-        yield from ("", "## Axes", "", *(f"- {_escape_markdown(axis)}" for axis in axes))
 
 
 def _sections(parts: list[Section]) -> Iterator[str]:
@@ -113,6 +97,10 @@ def _table(table: Table) -> Iterator[str]:
     yield f"|{'---|' * len(table.heads)}"
     for row in table.rows:
         yield f"| {' | '.join(map(_escape_markdown, row))} |"
+
+
+def _bullets(items: Iterable[str]) -> Iterator[str]:
+    return (f"- {_escape_markdown(item)}" for item in items)
 
 
 def _paragraph(words: str) -> str:
