@@ -38,7 +38,6 @@ class DancingLinks:
             member = self._next[member]
 
     def remove(self, member: int) -> None:
-        """Remove a number."""
         before, after = self._previous[member], self._next[member]
         self._next[before] = after
         self._previous[after] = before

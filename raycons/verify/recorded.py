@@ -33,9 +33,11 @@ def _is_unrecorded(options: dict[str, Any], recorder: Recorder) -> bool:
     return in_session and not recorder.sessions
 
 
-def _delete_output(answer: object) -> bool | None:
-    """The recorded answer of a delete that returns a count, or whether it removed the key."""
-    return bool(answer) if isinstance(answer, bool | int) else None
+def _output(call: Call, answer: Any) -> Any:
+    """An answer in its form in a history. A delete returns a count, or whether it removed a key."""
+    if call.op == "cas" or (call.op == "delete" and isinstance(answer, int)):
+        return bool(answer)
+    return answer if call.op == "get" else None
 
 
 def _check_not_awaitable(call: Call, answer: object) -> None:
@@ -48,24 +50,6 @@ def _check_not_awaitable(call: Call, answer: object) -> None:
             "recorder cannot see when it finishes; wrap an object whose methods are `async def` "
             "and await the response themselves"
         )
-
-
-def _no_output(answer: object) -> None:
-    """The recorded answer of a put."""
-
-
-def _identity(answer: Any) -> Any:
-    return answer
-
-
-# Converts an answer to its form in a history.
-_OUTPUT_OF: dict[str, Callable[[Any], Any]] = {
-    "put": _no_output,
-    "append": _no_output,
-    "get": _identity,
-    "cas": bool,
-    "delete": _delete_output,
-}
 
 
 class RecordedKv:
@@ -117,8 +101,7 @@ class RecordedKv:
         try:
             answer = ask()
             _check_not_awaitable(call, answer)
-            out = _OUTPUT_OF[call.op](answer)
-            self._recorder.done(call, out)
+            self._recorder.done(call, _output(call, answer))
         except BaseException as error:
             self._recorder.failed(call, error)
             raise
@@ -175,8 +158,7 @@ class AsyncRecordedKv:
     async def _record(self, call: Call, ask: Callable[[], Awaitable[Any]]) -> Any:
         try:
             answer = await ask()
-            out = _OUTPUT_OF[call.op](answer)
-            self._recorder.done(call, out)
+            self._recorder.done(call, _output(call, answer))
         except BaseException as error:
             self._recorder.failed(call, error)
             raise

@@ -78,13 +78,9 @@ class StackFrame(NamedTuple):
 
 
 class LinearizationSearch:
-    """One search through the operations of one object.
+    """One search through the simplified `ops` of one object, from the state `start`.
 
-    Args:
-        ops: the operations, as the model simplified them.
-        model: the specification.
-        start: the state before all of them.
-        late: returns whether the time is up.
+    `late` returns whether the time is up.
     """
 
     def __init__(
@@ -95,16 +91,11 @@ class LinearizationSearch:
         self._step = model.stepping(ops)
         self._late = late
         self._reads = [model.only_reads(op) for op in ops]
-        self._waiting = DancingLinks(
-            self.order.known, len(ops)
-        )  # known, but not linearized; by their call
+        self._waiting = DancingLinks(self.order.known, len(ops))  # not linearized; by their call
         self._unknowns = UnknownOperations(ops, self.order, model)
         self._requires = [hashable(model.requires(op)) for op in ops]
         self._leads_elsewhere = [model.leads_to(op) is SEVERAL for op in ops]
-        self._begin(start)
-
-    def _begin(self, state: Any) -> None:
-        point = SearchState(0, 0, state, _NOTHING)
+        point = SearchState(0, 0, start, _NOTHING)
         self._best = StackFrame(point, None, self._options(point))
         self._frames = [self._best]
         self._seen = {_cache_key(point)}

@@ -4,6 +4,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from typing import Any
 
 from raycons.errors import BadArgument
+from raycons.util.grouping import group_by
 from raycons.verify.dancing_links import DancingLinks
 from raycons.verify.history import Operation
 from raycons.verify.models.contract import SEVERAL, Model
@@ -11,17 +12,10 @@ from raycons.verify.order import RealTimeOrder
 
 
 class UnknownOperations:
-    """Groups of operations that differ only in the times of their calls, and how many are placed.
-
-    Args:
-        ops: all operations of the search.
-        order: their real-time order.
-        model: the specification.
-    """
+    """Groups of operations that differ only in their call times, and how many are placed."""
 
     def __init__(self, ops: Sequence[Operation], order: RealTimeOrder, model: Model) -> None:
         self._opens = order.opens
-        self._group_of: dict[int, int] = {}
         groups: dict[Hashable, list[int]] = {}
         for number in order.unknown:
             op = ops[number]
@@ -31,17 +25,13 @@ class UnknownOperations:
                 key = hashable((op.op, op.key, op.value, op.old, alone))
                 groups.setdefault(key, []).append(number)
         self._groups = list(groups.values())  # by the call of their first operation
-        for place, group in enumerate(self._groups):
-            self._group_of.update(dict.fromkeys(group, place))
+        self._group_of = {op: place for place, group in enumerate(self._groups) for op in group}
         self._used = [0] * len(self._groups)
         self._unused = DancingLinks(range(len(self._groups)), len(self._groups))
-        self._index([ops[group[0]] for group in self._groups], model)
-
-    def _index(self, ops: Sequence[Operation], model: Model) -> None:
-        self._requires = [hashable(model.requires(op)) for op in ops]
-        self._leading_to: dict[Hashable, list[int]] = {}
-        for place, op in enumerate(ops):
-            self._leading_to.setdefault(hashable(model.leads_to(op)), []).append(place)
+        firsts = [ops[group[0]] for group in self._groups]
+        self._requires = [hashable(model.requires(op)) for op in firsts]
+        results = [hashable(model.leads_to(op)) for op in firsts]
+        self._leading_to = group_by(range(len(firsts)), results.__getitem__)
         self._is_indexed = SEVERAL not in self._leading_to
 
     def __contains__(self, op: int) -> bool:

@@ -32,7 +32,6 @@ class _LockModel(Model):
         return ""
 
     def step(self, state: State, op: Operation) -> Any:
-        """See the class."""
         after = self.after(state, op)
         if op.out is False:
             return state if after is None else IMPOSSIBLE

@@ -21,7 +21,6 @@ class Queue(Model):
         return ()
 
     def step(self, state: tuple[Any, ...], op: Operation) -> Any:
-        """See the class."""
         if op.op == "enqueue":
             return (*state, op.value)
         if op.unknown:
@@ -57,7 +56,6 @@ class Lock(Model):
         return None
 
     def step(self, state: Any, op: Operation) -> Any:
-        """See the class."""
         acquiring = op.op == "acquire"
         if (state is None) if acquiring else (state is not None and state == op.value):
             return IMPOSSIBLE if op.out is False else (op.value if acquiring else None)
@@ -91,7 +89,6 @@ class Counter(Model):
         return 0
 
     def step(self, state: int, op: Operation) -> Any:
-        """See the class."""
         after = state + op.value if op.op == "add" else state
         needs_answer = op.op == "get" and not op.unknown
         return after if op.out == after or (op.out is None and not needs_answer) else IMPOSSIBLE

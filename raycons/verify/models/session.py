@@ -65,7 +65,6 @@ class Sessions(KeyValue):
         return Version(None, None), ()
 
     def step(self, state: State, op: Operation) -> Any:
-        """See the head of the file."""
         now, seen = state
         if op.op == "get":
             moment = now.first_with(op.out, dict(seen).get(op.client, 0))
