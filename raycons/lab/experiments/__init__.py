@@ -26,9 +26,8 @@ tables          converts rows to a DataFrame
 saved           that record, and its file
 explanations    the critical path of each operation
 outages         the periods in which clients waited
-elections       the phases of elections, from events and operations
+elections       the phases of elections, and the steps that led to them
 terms           terms and ballots as values that sort
-causes          the step that led to an election
 verdict         the result of a check
 zones           a fast linearizability check for puts of unique values
 picture         roles, faults, throughput and latency over time

@@ -51,7 +51,7 @@ class MemberUnderTest(Member):
         super().__init__(spec)
         self._object = None
         if spec.state_machine and spec.duty.applies:
-            from raycons.lab.experiments.objects.member import ReportingObject
+            from raycons.lab.experiments.objects.reports import ReportingObject
 
             self._object = self._member_process.user_object = ReportingObject(None)
 

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from raycons.errors import OutcomeUnknown
 from raycons.runtime.client.requests.follower_reads import SESSION, StalenessBound
 from raycons.runtime.member.protocol import ReadLevel
 from raycons.runtime.state_machines.kv import objects
@@ -35,18 +36,25 @@ class Call(msgspec.Struct, gc=False, array_like=True):
 
     @property
     def is_write(self) -> bool:
-        """Whether it is a write."""
         return self.op not in ("get", "query")
 
     @property
     def level(self) -> ReadLevel | StalenessBound:
-        """Its consistency level."""
         return LEVELS[self.read_level]
 
     @property
     def ok(self) -> bool:
         """Whether the cluster has answered it."""
         return self.end_s is not None and self.error is None
+
+    def finish(self, outcome: bool | str | Exception | None, now: float) -> None:
+        """Record its answer or its error."""
+        if isinstance(outcome, Exception):
+            self.error = type(outcome).__name__
+            self.had_no_effect = not isinstance(outcome, OutcomeUnknown)
+        else:
+            self.answer = outcome
+        self.end_s = now  # last, because another thread may read the call
 
     def as_of(self, now: float) -> Call:
         """Itself if it had ended by then, or else a copy without the outcome."""

@@ -13,11 +13,10 @@ from raycons.consensus.quorum import QuorumSystem, ReplicaId
 from raycons.errors import BadArgument, Unavailable, Unsupported
 from raycons.features.api.quorums import parse_quorums
 from raycons.lab.experiments import saved
-from raycons.lab.experiments.contract import Backend, BuiltInBackend
+from raycons.lab.experiments.contract import Backend
 from raycons.lab.experiments.faults import Member, is_list
 from raycons.lab.experiments.node_backends.contract import NodeBackend
 from raycons.lab.experiments.node_backends.simulated import SimulatedNodes
-from raycons.lab.experiments.objects.check import judge_object
 from raycons.lab.experiments.objects.workload import DrawCall, ObjectWorkload
 from raycons.lab.experiments.results import ObservedCluster
 from raycons.lab.experiments.simulated import SimulatedBackend
@@ -30,7 +29,6 @@ from raycons.lab.experiments.spec import (
     parse_raft,
     parse_roles,
 )
-from raycons.lab.experiments.verdict import Verdict
 from raycons.lab.experiments.workload import Workload
 from raycons.lab.nodes.inspection import mentions, names_class, real_clock_remarks, refers_to
 from raycons.lab.nodes.node import Node
@@ -122,8 +120,6 @@ class Experiment(ObservedCluster):
         Unavailable: the cluster never became available. The error's `experiment` has the results
             since the start of the members.
     """
-
-    _verdict: tuple[float, Verdict] | None = None  # the last one on a user's class, with its time
 
     def __init__(
         self,
@@ -321,24 +317,8 @@ class Experiment(ObservedCluster):
     def _run(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
         is_met = super()._run(seconds, until)
         if isinstance(self._backend, NodeBackend):
-            self._has_leader = self._backend.has_leader
+            self._has_leader = self._backend.spec.has_leader
         return is_met
-
-    def _check_object(self, timeout_s: float) -> Verdict:
-        if isinstance(self._backend, saved.Record):
-            return super()._check_object(timeout_s)
-        # The class may read the clock, so a second check of the same calls could differ.
-        now = self._backend.now
-        if self._verdict is None or self._verdict[0] != now:
-            backend = cast(BuiltInBackend, self._backend)
-            workload = cast(ObjectWorkload, self._workload)
-            self._verdict = now, judge_object(backend, workload, self._start_s, timeout_s)
-        return self._verdict[1]
-
-    def _node_remarks(self) -> list[str] | None:
-        if isinstance(self._backend, NodeBackend):
-            return [*(super()._node_remarks() or ()), *self._backend.remarks()]
-        return super()._node_remarks()
 
     def _roles(self) -> set[str]:
         return {it.role for it in self._backend.events(messages=False) if it.kind is Kind.ROLE}

@@ -49,9 +49,9 @@ class RayBackend(RayBase):
         super().__init__(spec, workload, hosts)
 
     async def _spawn(self, member: RayMember, folder: str) -> None:
-        settings = with_runner(self._spec.settings, self._spec.make_replica, self._links)
+        settings = with_runner(self.spec.settings, self.spec.make_replica, self._links)
         cluster = replace(self._cluster, settings=replace(settings, path=folder))
-        spec = cluster.member_spec(member.id, self._spec.duties.get(member.id, Duty.ALL))
+        spec = cluster.member_spec(member.id, self.spec.duties.get(member.id, Duty.ALL))
         is_restart = member.is_down
         info = await member.spawn(MemberUnderTest, member_name(cluster.name, member.id), spec)
         if is_restart and info.state is not MemberState.SERVING:
@@ -62,7 +62,7 @@ class RayBackend(RayBase):
     async def _bootstrap(self) -> None:
         members = self._members.values()
         made = await gather_all(member.call("make") for member in members)
-        first = initial_configuration(made, self._spec.settings)
+        first = initial_configuration(made, self.spec.settings)
         self._record_addresses(await gather_all(each.call("begin", first, {}) for each in members))
 
     def _record_addresses(self, started: Iterable[MemberInfo]) -> None:
@@ -79,7 +79,7 @@ class RayBackend(RayBase):
         return connections
 
     def _open_client(self, home: ReplicaId, log: CauseLog | None = None) -> AsyncClient:
-        locator, duties = ClusterLocator(self._cluster, self._make_transport), self._spec.duties
+        locator, duties = ClusterLocator(self._cluster, self._make_transport), self.spec.duties
         make: MakeTransport = partial(self._locate, home, locator.transport)
         client = AsyncClient(
             make if log is None else partial(LoggedTransport, make, log),
@@ -87,7 +87,7 @@ class RayBackend(RayBase):
             locator.find_addresses,
             home=local_host(),
         )
-        client.routing.nearest = nearest_member(home, self._spec.delays_s)
+        client.routing.nearest = nearest_member(home, self.spec.delays_s)
         self._resources.callback(client.drop)
         return client
 

@@ -8,8 +8,8 @@ slow period: a wait must also be long compared with the operations around it.
 
 import math
 from bisect import bisect_left, bisect_right
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import KW_ONLY, dataclass
 from itertools import pairwise, product
 from statistics import median
 
@@ -17,46 +17,33 @@ import numpy as np
 
 from raycons.lab.experiments.calls import Call, Period
 from raycons.lab.experiments.workload import RETRY_PAUSE_S
+from raycons.util.grouping import group_by
 
 FACTOR = 3  # times the usual latency; the first write of a key takes two in CASPaxos
 MIN_SAMPLES = 3
 LOCAL_READ, QUORUM_READ, WRITE = RANKS = range(3)
 
 
+@dataclass
 class OutageDetector:
-    """Analyzes the calls of one experiment.
+    """Analyzes the calls of one experiment."""
 
-    Args:
-        calls: in the order of their start.
-        locations: of each client.
-        now: the end of the experiment so far.
-        idle: when the clients rested, in order. Nobody waits then.
-        steps_s: the times at which faults were injected or healed, in order.
-        expected_s: the usual latency, if too few operations have succeeded to measure it.
-        floor_s: shorter waits are noise.
-    """
+    calls: Sequence[Call]  # in the order of their start
+    locations: Sequence[str | None]  # of each client
+    _: KW_ONLY
+    now: float  # the end of the experiment so far
+    idle: Sequence[Period]  # when the clients rested, in order. Nobody waits then.
+    steps_s: Sequence[float]  # the times at which faults were injected or healed, in order
+    expected_s: float  # the usual latency, if too few operations have succeeded to measure it
+    floor_s: float  # shorter waits are noise
 
-    def __init__(
-        self,
-        calls: Sequence[Call],
-        locations: Sequence[str | None],
-        *,
-        now: float,
-        idle: Sequence[Period],
-        steps_s: Sequence[float],
-        expected_s: float,
-        floor_s: float,
-    ) -> None:
-        self._calls, self._now, self._steps_s = calls, now, steps_s
-        self._first_step_s = min(steps_s, default=math.inf)
-        self._expected_s, self._floor_s, self._idle = expected_s, floor_s, idle
-        self._by_location: dict[str | None, list[Call]] = defaultdict(list)
-        for call in calls:
-            self._by_location[locations[call.client]].append(call)
+    def __post_init__(self) -> None:
+        self._first_step_s = min(self.steps_s, default=math.inf)
+        self._by_location = group_by(self.calls, lambda call: self.locations[call.client])
 
     def outages(self, min_s: float | None = None) -> list[Period]:
         """The outages that lasted `min_s`, or else much longer than a write usually takes."""
-        answered = sorted((self._end_s(call), _rank(call)) for call in self._calls if call.ok)
+        answered = sorted((self._end_s(call), _rank(call)) for call in self.calls if call.ok)
         successes = [[at_s for at_s, each in answered if each >= rank] for rank in RANKS]
         groups = [(calls, self._threshold_s(calls)) for calls in self._by_location.values()]
         quick_writes = {
@@ -66,12 +53,12 @@ class OutageDetector:
             if call.ok and call.is_write and self._latency_s(call) < limit_s
         }
         found: list[Period] = []
-        anywhere = self._in_a_row(self._calls)  # a stranded client waits at the others' pace
+        anywhere = self._in_a_row(self.calls)  # a stranded client waits at the others' pace
         for (calls, limit_s), rank in product(groups, RANKS):
             limit_s = limit_s if min_s is None else min_s
             series = (anywhere, self._in_a_row(calls)) if min_s is None else ()
             waits = _merge(self._wait(call, successes) for call in calls if _rank(call) == rank)
-            for gap in _split(_without(waits, self._idle), successes[rank]):
+            for gap in _split(_without(waits, self.idle), successes[rank]):
                 # One client can be stuck while the others are served, but happen to be reading.
                 reads = successes[QUORUM_READ] if gap[1] in quick_writes else ()
                 long = ((a, b) for a, b in _split([gap], reads) if b - a >= limit_s)
@@ -84,8 +71,8 @@ class OutageDetector:
         Those that span a step are left out, or repeated faults would pass for a steady latency.
         """
         series: list[Period] = []
-        for call in sorted(_typical([call for call in calls if call.ok]), key=self._end_s):
-            steps = {bisect_left(self._steps_s, at) for at in (call.start_s, self._end_s(call))}
+        for call in sorted(_typical(calls), key=self._end_s):
+            steps = {bisect_left(self.steps_s, at) for at in (call.start_s, self._end_s(call))}
             if len(steps) == 1 and (not series or call.start_s >= series[-1][1]):
                 series.append((call.start_s, self._end_s(call)))
         return series
@@ -99,10 +86,10 @@ class OutageDetector:
         for calls in self._by_location.values():
             pending = [call for call in calls if call.end_s is None]
             if len(pending) > len({call.client for call in pending}):
-                done = _typical([call for call in calls if call.ok])[: 2 * MIN_SAMPLES]
+                done = _typical(calls)[: 2 * MIN_SAMPLES]
                 # Under overload, only the first operations do not wait in a queue.
-                usual_s = median(map(self._latency_s, done)) if done else self._expected_s
-                is_slow = self._latency_s(pending[0]) > max(self._floor_s, FACTOR * usual_s)
+                usual_s = median(map(self._latency_s, done)) if done else self.expected_s
+                is_slow = self._latency_s(pending[0]) > max(self.floor_s, FACTOR * usual_s)
                 if is_slow and self._falls_behind(calls, pending[0]):
                     yield from pending
 
@@ -112,7 +99,7 @@ class OutageDetector:
             return True
         # A step can move that number to a new level, which takes about one latency.
         settled_s = oldest.start_s - self._latency_s(oldest)
-        since_s = max((at_s for at_s in self._steps_s if at_s < settled_s), default=-math.inf)
+        since_s = max((at_s for at_s in self.steps_s if at_s < settled_s), default=-math.inf)
         ends_s = sorted(call.end_s for call in calls if call.end_s is not None)
         in_flight = [
             begun - bisect_right(ends_s, call.start_s)
@@ -122,16 +109,13 @@ class OutageDetector:
         return _keeps_growing(in_flight)
 
     def _stuck(self, calls: Sequence[Call]) -> Iterator[Call]:
-        limit_s, done = self._threshold_s(calls), _typical([call for call in calls if call.ok])
-        is_silent = self._now - max(map(self._end_s, done), default=0.0) > limit_s
-        if not (is_silent and self._first_step_s < self._now):
+        limit_s, done = self._threshold_s(calls), _typical(calls)
+        is_silent = self.now - max(map(self._end_s, done), default=0.0) > limit_s
+        if not (is_silent and self._first_step_s < self.now):
             # With contention or on a busy host, single operations are slow without any fault.
             slowest_s = max(map(self._latency_s, self._undisturbed(done)), default=0.0)
             limit_s = max(limit_s, FACTOR * slowest_s)
-        by_client: dict[int, list[Call]] = defaultdict(list)
-        for call in calls:
-            by_client[call.client].append(call)
-        for own in by_client.values():
+        for own in group_by(calls, lambda call: call.client).values():
             pending = [call for call in own if call.end_s is None]
             last = next((call for call in reversed(own) if call.end_s is not None), None)
             waited_s = max(map(self._latency_s, pending), default=0.0)
@@ -142,7 +126,7 @@ class OutageDetector:
     def _current_latency_s(self, calls: Sequence[Call]) -> float:
         """The best of a client's last few operations in a row: a slow cluster is not down."""
         recent: list[Call] = []
-        for call in reversed(_typical([call for call in calls if call.ok])):
+        for call in reversed(_typical(calls)):
             if not recent or self._end_s(call) <= recent[-1].start_s:
                 recent.append(call)
             if len(recent) == MIN_SAMPLES:
@@ -151,23 +135,23 @@ class OutageDetector:
 
     def lead_s(self, starts_s: Iterable[float]) -> Iterator[float]:
         """How long before its cause each outage can start, with the interrupted operation."""
-        usual_s = max(map(self._threshold_s, self._by_location.values()), default=self._floor_s)
-        series = self._in_a_row(self._calls)
+        usual_s = max(map(self._threshold_s, self._by_location.values()), default=self.floor_s)
+        series = self._in_a_row(self.calls)
         for start_s in starts_s:
             place = bisect_right(series, start_s, key=lambda each: each[1])
             recent = series[place - MIN_SAMPLES : place] if place >= MIN_SAMPLES else []
             yield max(usual_s, FACTOR * min((b - a for a, b in recent), default=0.0))
 
     def _threshold_s(self, calls: Sequence[Call]) -> float:
-        done = _typical([call for call in calls if call.ok])
+        done = _typical(calls)
         latencies_s = sorted(map(self._latency_s, done))
         if len(before := self._undisturbed(done)) >= MIN_SAMPLES:
             usual_s = median(map(self._latency_s, before))
         elif len(done) >= MIN_SAMPLES:
-            usual_s = min(latencies_s[len(done) // 10], 2 * self._expected_s)  # all may have waited
+            usual_s = min(latencies_s[len(done) // 10], 2 * self.expected_s)  # all may have waited
         else:
-            usual_s = self._expected_s
-        return max(self._floor_s, FACTOR * usual_s)
+            usual_s = self.expected_s
+        return max(self.floor_s, FACTOR * usual_s)
 
     def _undisturbed(self, calls: Sequence[Call]) -> list[Call]:
         return [call for call in calls if self._end_s(call) <= self._first_step_s]
@@ -178,13 +162,13 @@ class OutageDetector:
         if call.error is not None:
             times = successes[min(_rank(call), QUORUM_READ)]
             place = bisect_left(times, end_s)
-            end_s = times[place] + 2 * RETRY_PAUSE_S if place < len(times) else self._now
+            end_s = times[place] + 2 * RETRY_PAUSE_S if place < len(times) else self.now
             if (place := bisect_left(own := successes[_rank(call)], self._end_s(call))) < len(own):
                 end_s = min(end_s, own[place])
-        return call.start_s, min(end_s, self._now)
+        return call.start_s, min(end_s, self.now)
 
     def _end_s(self, call: Call) -> float:
-        return self._now if call.end_s is None else call.end_s
+        return self.now if call.end_s is None else call.end_s
 
     def _latency_s(self, call: Call) -> float:
         return self._end_s(call) - call.start_s
@@ -196,10 +180,10 @@ def _rank(call: Call) -> int:
     return QUORUM_READ if call.read_level == "linearizable" else LOCAL_READ
 
 
-def _typical(calls: list[Call]) -> list[Call]:
-    """The writes, or else the reads that need a quorum."""
-    writes = [call for call in calls if call.is_write]
-    return writes or [call for call in calls if _rank(call) == QUORUM_READ]
+def _typical(calls: Sequence[Call]) -> list[Call]:
+    """The successful writes, or else the successful reads that need a quorum."""
+    writes = [call for call in calls if call.ok and call.is_write]
+    return writes or [call for call in calls if call.ok and _rank(call) == QUORUM_READ]
 
 
 def _is_steady(wait: Period, series: Sequence[Period]) -> bool:

@@ -23,6 +23,7 @@ from raycons.trace.time_scale import make_time_scale
 from raycons.trace.timeline import CHARACTER_WIDTH, SAVED_WIDTH
 from raycons.trace.trace import Trace
 from raycons.util.formatting import format_duration, format_short
+from raycons.util.grouping import group_by
 
 LINE = 15  # pixels: the height of a line of text
 RATE_PLOT, LATENCY_PLOT = 70, 110  # and of the plots
@@ -120,9 +121,7 @@ class _Drawing:
         self.y += 9 + LINE * max((line + 1 for *_, line in placed), default=0)
         self.parts += timeline.member_rows(trace, self.scale, self.y, [kind])
         self.y += timeline.ROW * len(trace.members) + link_row.height(trace)
-        located: dict[str, list[OperationRow]] = {}
-        for each in picture.operations:
-            located.setdefault(each.location or "", []).append(each)
+        located = group_by(picture.operations, lambda each: each.location or "")
         if located:
             self._throughput()
         for location, local in sorted(located.items()):

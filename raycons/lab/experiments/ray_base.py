@@ -79,7 +79,7 @@ class RayBase(ABC):
 
     def __init__(self, spec: ExperimentSpec, workload: Workload, hosts: int) -> None:
         self.violations: list[SafetyViolation] = []
-        self._spec = spec
+        self.spec = spec
         self._workload = workload
         self._hosts = hosts
         self._links = spec.links
@@ -140,7 +140,7 @@ class RayBase(ABC):
     async def _spawn_founders(self) -> None:
         await self._destroy_members()  # of an attempt on workers that lacked raycons
         self._members.clear()
-        await self._spawn_members(self._spec.duties, self._hosts)
+        await self._spawn_members(self.spec.duties, self._hosts)
 
     async def _spawn_members(self, ids: Collection[ReplicaId], hosts: int = 1) -> None:
         """Start each on the node with the fewest members, and last on that of the clients."""
@@ -162,7 +162,7 @@ class RayBase(ABC):
         await gather_all(map(make_folder, set(homes.values()) - self._folders.keys()))
         for id, node in homes.items():
             member = RayMember(id, Placement(addresses[node], node), self._folders[node][0])
-            member.disk_delay_s = self._spec.sync_s or 0.0
+            member.disk_delay_s = self.spec.sync_s or 0.0
             self._members[id] = member
         await gather_all(self._spawn(self._members[id], self._folders[homes[id]][1]) for id in ids)
 
@@ -392,7 +392,7 @@ class RayBase(ABC):
 
         async def send() -> float:
             at_s, member = boottime(), self._members[id]
-            member.disk_delay_s = (self._spec.sync_s or 0.0) + delay_s
+            member.disk_delay_s = (self.spec.sync_s or 0.0) + delay_s
             await member.configure("slow_disk", member.disk_delay_s)
             return at_s
 
@@ -418,7 +418,7 @@ class RayBase(ABC):
             self._wait(observe)
 
     def leadership(self) -> Leadership:
-        if not self._spec.has_leader:
+        if not self.spec.has_leader:
             return Leadership(0, self._connections[0].leader if self._connections else 0)
         self._refresh(self._poll)
         leaders = (Leadership(each.led_term, each.id) for each in self._running() if each.led_term)
@@ -478,7 +478,7 @@ def _warn_of_others() -> None:
     running = [each for each in list(_open) if not (each._is_dropped or each._closed_at)]
     if running and ray.is_initialized():
         warnings.warn(
-            f"an earlier experiment with {running[0]._spec.name} is still running on Ray, and its "
+            f"an earlier experiment with {running[0].spec.name} is still running on Ray, and its "
             "members can distort this one's timing. End each experiment with close(), or use it "
             "in a with block",
             stacklevel=5,

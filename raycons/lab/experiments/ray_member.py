@@ -99,7 +99,6 @@ class RayMember:
         return not (self.is_down or self.is_paused)
 
     async def call(self, method: str, *arguments: Any) -> Any:
-        """Call a method of the actor."""
         if self._agent is None or self._actor is None:
             raise ClusterError(f"{self.name} is down")
         sent_s = boottime()

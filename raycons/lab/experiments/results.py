@@ -8,7 +8,7 @@ import dataclasses
 import math
 import os
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -21,14 +21,16 @@ from raycons.lab.bench.harness.job_files import keep_for_download, make_parent_f
 from raycons.lab.bench.measures import latency_measures, load_measures
 from raycons.lab.experiments import picture, saved, workload
 from raycons.lab.experiments.calls import Call
-from raycons.lab.experiments.causes import CauseFinder
-from raycons.lab.experiments.contract import NODE_DIED, RAY_KILLED, Backend
+from raycons.lab.experiments.contract import NODE_DIED, RAY_KILLED, Backend, BuiltInBackend
 from raycons.lab.experiments.elections import ElectionRow, election_rows
 from raycons.lab.experiments.explanations.conditions import Conditions
 from raycons.lab.experiments.explanations.explanation import Explanation
 from raycons.lab.experiments.explanations.paths import Part, PathFinder
 from raycons.lab.experiments.explanations.waits import CAUSES
 from raycons.lab.experiments.faults import ScriptedCluster
+from raycons.lab.experiments.node_backends.contract import NodeBackend
+from raycons.lab.experiments.objects.check import judge_object
+from raycons.lab.experiments.objects.workload import ObjectWorkload
 from raycons.lab.experiments.outages import OutageDetector
 from raycons.lab.experiments.steps import Change, InjectedFault
 from raycons.lab.experiments.tables import frame
@@ -54,12 +56,16 @@ CHECK_S = 60.0
 UNANSWERED = "Unanswered"
 DYING_S = 0.5  # a member can serve for this long after the estimated time of its death
 
+Listed = tuple[picture.OperationRow, Call]  # a row of `operations`, and its call
+
 
 class ObservedCluster(ScriptedCluster):
-    """Computes the results from `contract.Observations` alone, so a saved record has them, too."""
+    """Computes the results from `contract.Observations`, so a saved record has them, too."""
 
     _setup: saved.Setup
     _paths: tuple[float, PathFinder] | None = None  # the latest, with its time
+    _verdict: tuple[float, Verdict] | None = None  # likewise, on a user's class
+    _workload: workload.Workload  # a saved record has none
 
     @property
     def _start_s(self) -> float:
@@ -106,7 +112,7 @@ class ObservedCluster(ScriptedCluster):
     def _operation_rows(self, now: float) -> list[picture.OperationRow]:
         return [row for row, _ in self._listed_calls(now)]
 
-    def _listed_calls(self, now: float) -> list[tuple[picture.OperationRow, Call]]:
+    def _listed_calls(self, now: float) -> list[Listed]:
         calls, start_s = self._calls_since_start(now), self._start_s
         detector = self._detector(calls, now)
         pending = [call for call in calls if call.end_s is None]
@@ -152,8 +158,7 @@ class ObservedCluster(ScriptedCluster):
             )
         row, call = listed[index]
         title = row.kind if row.location is None else f"{row.kind} from {row.location}"
-        parts = self._parts(self._path_finder(now), row, call, now)
-        return Explanation(title, row.latency_ms, row.error, tuple(parts))
+        return Explanation(title, row.latency_ms, row.error, tuple(self._parts(row, call, now)))
 
     def breakdown(self) -> pandas.DataFrame:
         """Return what the latency of each row of `operations` consists of, with the same index.
@@ -166,27 +171,25 @@ class ObservedCluster(ScriptedCluster):
         explained. The whole latency of the rest is unknown.
         """
         now = self._backend.now
-        finder, rows = self._path_finder(now), []
-        for row, call in self._listed_calls(now):
-            sums = dict.fromkeys(CAUSES, 0.0)
-            for part in self._parts(finder, row, call, now):
-                sums[part.cause] += part.duration_ms
-            rows.append(tuple(sums.values()))
+        rows = (tuple(self._sums_ms([it], now).values()) for it in self._listed_calls(now))
         return frame(rows, {f"{cause}_ms": float for cause in CAUSES})
 
-    def _path_finder(self, now: float) -> PathFinder:
+    def _sums_ms(self, listed: Iterable[Listed], now: float) -> dict[str, float]:
+        """The total time of these operations by its cause."""
+        sums = dict.fromkeys(CAUSES, 0.0)
+        for row, call in listed:
+            for part in self._parts(row, call, now):
+                sums[part.cause] += part.duration_ms
+        return sums
+
+    def _parts(self, row: picture.OperationRow, call: Call, now: float) -> list[Part]:
         if self._paths is None or self._paths[0] != now:
             events = [*self._backend.events(messages=False), *self._link_events]
             conditions = Conditions(events, self._member_labels())
             self._paths = now, PathFinder(self._backend.recording(), conditions)
-        return self._paths[1]
-
-    def _parts(
-        self, finder: PathFinder, row: picture.OperationRow, call: Call, now: float
-    ) -> list[Part]:
         has_place = row.location is not None and row.location not in self._ids
         client = f"client in {row.location}" if has_place else "client"
-        return finder.parts(call, call.end_s or now, client)
+        return self._paths[1].parts(call, call.end_s or now, client)
 
     def outages(
         self, *, min_ms: float | None = None, by_location: bool = False
@@ -320,8 +323,7 @@ class ObservedCluster(ScriptedCluster):
         """
         events = self._backend.events(messages=False)
         calls = self._backend.calls(self._backend.now)
-        finder = CauseFinder(self._setup.arguments)
-        rows = election_rows(events, self._causes(), calls, self._setup.distances_s, finder)
+        rows = election_rows(events, self._causes(), calls, self._setup)
         kinds = {
             name: float if name.endswith(("_s", "_ms")) else None for name in ElectionRow._fields
         }
@@ -397,15 +399,26 @@ class ObservedCluster(ScriptedCluster):
         return (is_simulated or is_node) and self._backend.commit_index() > 0
 
     def _check_object(self, timeout_s: float) -> Verdict:
-        """The verdict of a saved record; a running experiment overrides this."""
-        if (verdict := cast(saved.Record, self._backend).verdict) is None:
-            raise TimeoutError(
-                "the history was not checked in time when the experiment was saved; call "
-                "check(timeout=...) after its end, and save it then"
+        if isinstance(self._backend, saved.Record):
+            if self._backend.verdict is None:
+                raise TimeoutError(
+                    "the history was not checked in time when the experiment was saved; call "
+                    "check(timeout=...) after its end, and save it then"
+                )
+            return self._backend.verdict
+        # The class may read the clock, so a second check of the same calls could differ.
+        now = self._backend.now
+        if self._verdict is None or self._verdict[0] != now:
+            backend, clients = (
+                cast(BuiltInBackend, self._backend),
+                cast(ObjectWorkload, self._workload),
             )
-        return verdict
+            self._verdict = now, judge_object(backend, clients, self._start_s, timeout_s)
+        return self._verdict[1]
 
     def _node_remarks(self) -> list[str] | None:
+        if isinstance(self._backend, NodeBackend):
+            return [*(self._setup.node_remarks or ()), *self._backend.remarks()]
         return self._setup.node_remarks
 
     def trace(self) -> Trace:

@@ -204,6 +204,7 @@ class _Member(MemberProcess):
         return getattr(self.engine, "replica", None)
 
     def bootstrap(self, configuration: Configuration) -> None:
+        """Unlike the base class, use `opening.bootstrap`, which also handles CASPaxos."""
         protocol = self._scenario.protocol
         bootstrap(self.disk, GROUP, self.id, self.nonce, configuration, protocol, self.duty)
         self.disk.sync()

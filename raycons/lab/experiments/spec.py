@@ -86,7 +86,6 @@ class ExperimentSpec(NamedTuple):
 
     @property
     def duties(self) -> dict[ReplicaId, Duty]:
-        """The members, each with its duty."""
         return dict(enumerate(duties(self.settings.roles, self.settings.replicas), 1))
 
 

@@ -16,7 +16,6 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     amount: float = 0.0  # a cut's share of lost messages, or the seconds of a delay or slow disk
 
     def names(self, member: str) -> bool:
-        """Whether the step names this member."""
         return member in self.members or member in self.others
 
     @property

@@ -253,18 +253,13 @@ class Workload:
 
     def _end(self, call: Call, outcome: Outcome) -> None:
         self.in_flight -= 1
-        if isinstance(outcome, Exception):
-            call.error = type(outcome).__name__
-            call.had_no_effect = not isinstance(outcome, OutcomeUnknown)
-        else:
-            call.answer = outcome
+        call.finish(outcome, self._scheduler.now)
+        if call.error is None:
+            self.served.add(call.client)
             if call.op == "get":
                 self._values.setdefault(call.client, outcome)
             elif outcome:
                 self._values[call.client] = call.value
-        call.end_s = self._scheduler.now  # last, because another thread may read the call
-        if call.error is None:
-            self.served.add(call.client)
         self._follow(call)
 
     def _follow(self, call: Call) -> None:

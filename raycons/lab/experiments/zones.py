@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from itertools import accumulate
 from typing import NamedTuple
 
+from raycons.util.grouping import group_by
 from raycons.verify.history import Operation
 
 
@@ -24,9 +25,7 @@ class _Zone(NamedTuple):
 
 def find_conflict(history: Iterable[Operation]) -> list[Operation]:
     """A few operations that no order explains; none if the history is linearizable."""
-    groups: dict[tuple[str, str | None], list[Operation]] = defaultdict(list)
-    for each in history:
-        groups[each.key, each.value if each.op == "put" else each.out].append(each)
+    groups = group_by(history, lambda it: (it.key, it.value if it.op == "put" else it.out))
     zones: dict[str, list[_Zone]] = defaultdict(list)
     for (key, value), group in groups.items():
         first, last = min(group, key=_returned), max(group, key=lambda each: each.call)

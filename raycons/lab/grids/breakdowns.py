@@ -13,11 +13,11 @@ from rich.console import Console
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.plan import Plan, PlannedCase
 from raycons.lab.bench.suite.records import ResultStore
-from raycons.lab.experiments.explanations.waits import CAUSES
 from raycons.lab.experiments.workload import Workload
 from raycons.lab.grids.experiments import ExperimentCase
 from raycons.lab.grids.measuring import MeasuredExperiment
 from raycons.lab.grids.nodes import MeasuredNodes
+from raycons.util.grouping import group_by
 
 # Each percentile is the mean of the operations in a range of ranks, because one alone is erratic.
 RANKS = {"p50_ms": (0.475, 0.525), "p99_ms": (0.985, 0.995)}
@@ -55,13 +55,10 @@ class ExplainedExperiment(MeasuredExperiment):
         counts = Counter(row.client for row, _ in listed)
         is_weighted = bool(load.locations) and not load.operations_per_second
         ranks = np.cumsum([1 / counts[row.client] if is_weighted else 1.0 for row, _ in listed])
-        found, finder = {}, self._path_finder(now)
+        found = {}
         for figure, shares in RANKS.items():
             low, high = np.searchsorted(ranks / ranks[-1], shares)
-            sums = dict.fromkeys(CAUSES, 0.0)
-            for row, call in listed[low : high + 1]:
-                for part in self._parts(finder, row, call, now):
-                    sums[part.cause] += part.duration_ms
+            sums = self._sums_ms(listed[low : high + 1], now)
             found[figure] = {it: round(float(ms / (high + 1 - low)), 4) for it, ms in sums.items()}
         return found
 
@@ -103,9 +100,7 @@ def _fits_experiment(load: LoadCase) -> bool:
 
 def _comparable(loads: Iterable[LoadCase]) -> list[LoadCase]:
     """For each protocol, the load that is most like the first one."""
-    by_protocol: dict[str, list[LoadCase]] = {}
-    for load in loads:
-        by_protocol.setdefault(load.case.subject, []).append(load)
+    by_protocol = group_by(loads, lambda load: load.case.subject)
     first = {*next(iter(by_protocol.values()))[0].case.parameters.items()} if by_protocol else set()
     return [
         max(each, key=lambda load: len(first & {*load.case.parameters.items()}))

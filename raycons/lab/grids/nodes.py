@@ -147,11 +147,10 @@ class MeasuredNodes(MeasuredExperiment):
     def _turn_to_first_choice(self) -> bool:
         """Clients begin with whichever member connects first. Returns whether all have theirs."""
         connected: list[bool] = []
-        self._nodes.with_clients(
-            lambda clients, _: connected.extend(
-                it.prefer(nearest_member(it.home, it.delays_s) or 1) for it in clients
-            )
+        choices = (
+            it.prefer(nearest_member(it.home, it.delays_s) or 1) for it in self._nodes.clients
         )
+        self._nodes.with_clients(lambda _: connected.extend(choices))
         return all(connected)
 
     def _not_recovered(self) -> NoResult:
@@ -161,7 +160,7 @@ class MeasuredNodes(MeasuredExperiment):
 
     def _leader_id(self) -> int | None:
         leader = self._backend.leadership().leader
-        self._has_leader = self._nodes.has_leader  # which that call may have found out
+        self._has_leader = self._nodes.spec.has_leader  # which that call may have found out
         return self._moved.get(leader) if self._has_leader else None
 
     async def _victim(self) -> str | None:
@@ -197,11 +196,7 @@ class MeasuredNodes(MeasuredExperiment):
 
     def _note_corrected_clients(self) -> None:
         """Until 0.9.0, the seed chose a leaderless node's member, and all replies were free."""
-        delayed: list[bool] = []
-        self._nodes.with_clients(
-            lambda clients, _: delayed.extend(it.has_delayed_replies for it in clients)
-        )
-        if any(delayed) or not self._has_leader:
+        if any(it.has_delayed_replies for it in self._nodes.clients) or not self._has_leader:
             self.corrected.add(ALL_FIGURES)
 
     async def _probe_hosts(self) -> list[HostProbe]:

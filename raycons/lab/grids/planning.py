@@ -4,6 +4,7 @@ import difflib
 import itertools
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -141,16 +142,11 @@ def _simulated(planned: LoadCase | ElectionCase) -> ExperimentCase:
 
 
 def _as_experiments(planned: LoadCase | ElectionCase, case: Case) -> ExperimentCase:
+    make = partial(ExperimentCase, case=case, most_rounds=planned.most_rounds)
     if isinstance(planned, LoadCase):
-        return ExperimentCase(case=case, most_rounds=planned.most_rounds, load=planned)
+        return make(load=planned)
     assert planned.load is not None
-    return ExperimentCase(
-        case=case,
-        most_rounds=planned.most_rounds,
-        load=planned.load,
-        fault=planned.fault,
-        trials=planned.trials,
-    )
+    return make(load=planned.load, fault=planned.fault, trials=planned.trials)
 
 
 def _check_simulated(axes: Mapping[str, Sequence[Any]], hosts: int) -> None:

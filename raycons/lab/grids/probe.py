@@ -7,9 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from raycons.consensus.quorum import ReplicaId
-from raycons.errors import OutcomeUnknown
 from raycons.lab.experiments.calls import Call
-from raycons.lab.experiments.node_backends.client import NodeClient
 from raycons.lab.experiments.node_backends.contract import NodeBackend
 from raycons.lab.experiments.workload import RETRY_PAUSE_S, Outcome, Scheduler
 
@@ -20,14 +18,13 @@ BACKOFF = 0.05  # the pause between two writes, as a share of the time since the
 class Probe:
     """The client with this `number` and `connection`, of a node with these `operations`."""
 
-    _client: NodeClient
     _scheduler: Scheduler
 
     def __init__(
         self, backend: NodeBackend, operations: Sequence[str], number: int, connection: int
     ) -> None:
         self.calls: list[Call] = []
-        self._backend, self._number, self._connection = backend, number, connection
+        self._backend, self._number, self._client = backend, number, backend.clients[connection]
         self._write = next((op for op in ("put", "append") if op in operations), None)
         self._can_read = "get" in operations
         self._goal: Call | None = None  # of `write_until_acknowledged`
@@ -91,8 +88,8 @@ class Probe:
         return all(call.is_write or call.end_s is not None for call in self.calls)
 
     def _run(self, action: Callable[[], None]) -> None:
-        def run(clients: Sequence[NodeClient], scheduler: Scheduler) -> None:
-            self._client, self._scheduler = clients[self._connection], scheduler
+        def run(scheduler: Scheduler) -> None:
+            self._scheduler = scheduler
             action()
 
         self._backend.with_clients(run)
@@ -105,12 +102,7 @@ class Probe:
         self, call: Call, then: Callable[[Call], None] | None = None, member: ReplicaId = 0
     ) -> None:
         def done(outcome: Outcome) -> None:
-            if isinstance(outcome, Exception):
-                call.error = type(outcome).__name__
-                call.had_no_effect = not isinstance(outcome, OutcomeUnknown)
-            else:
-                call.answer = outcome
-            call.end_s = self._scheduler.now
+            call.finish(outcome, self._scheduler.now)
             if then:
                 then(call)
 

@@ -37,7 +37,6 @@ class ValueCodec:
         self._classes: dict[str, Any] = {}
 
     def encode(self, value: Any) -> bytes:
-        """Serialize a value."""
         return msgspec.msgpack.encode(value if type(value) in SCALARS else self._tagged(value))
 
     def decode(self, data: bytes) -> Any:

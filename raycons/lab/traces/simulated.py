@@ -13,7 +13,7 @@ from raycons.errors import BadArgument
 from raycons.lab.experiments.contract import ImpossibleStep
 from raycons.lab.experiments.faults import ScriptedCluster
 from raycons.lab.experiments.simulated import SimulatedBackend
-from raycons.lab.experiments.spec import ExperimentSpec, experiment_spec
+from raycons.lab.experiments.spec import ExperimentSpec, experiment_spec, member_name
 from raycons.lab.experiments.workload import Workload
 from raycons.lab.simulation.environment.network import NetworkConditions
 from raycons.runtime.member.monitoring.trace_recorder import member_label
@@ -169,8 +169,7 @@ def _select_member(cluster: ScriptedCluster, who: Any, besides: Sequence[str]) -
         if chosen is None:
             raise BadArgument(f"there is no {who} at that time; choose a later time")
         return chosen
-    number = whole_number(who)
-    name = str(who) if number is None else member_label(number)
+    name = member_name(who, {})
     if name not in cluster.members:
         known = ", ".join(cluster.members)
         raise BadArgument(

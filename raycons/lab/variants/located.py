@@ -1,6 +1,5 @@
 """Puts a client on Ray next to a member."""
 
-from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
@@ -8,7 +7,7 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.lab.variants.emulator import LinkEmulator
 from raycons.lab.variants.links import Links
 from raycons.runtime.client.driver import MakeTransport
-from raycons.runtime.transport.contract import Address, ClientHandler
+from raycons.runtime.transport.contract import ClientHandler
 
 
 class LocatedTransport:
@@ -19,7 +18,9 @@ class LocatedTransport:
     ) -> None:
         self._handler, self.home = handler, home
         self._emulator = LinkEmulator(links.for_clients(), self.flush)
-        self._transport = make(self)
+        self._transport = transport = make(self)
+        self.update_addresses = transport.update_addresses
+        self.why_unreachable = transport.why_unreachable
 
     def set_links(self, links: Links) -> None:
         """Replace all delays and cuts."""
@@ -39,14 +40,8 @@ class LocatedTransport:
     def send(self, member: ReplicaId, message: Any) -> None:
         self._emulator.message((self.home, member), partial(self._transport.send, member, message))
 
-    def why_unreachable(self, member: ReplicaId) -> str | None:
-        return self._transport.why_unreachable(member)
-
     def flush(self) -> None:
         self._transport.flush()
-
-    def update_addresses(self, addresses: Mapping[ReplicaId, Address]) -> None:
-        self._transport.update_addresses(addresses)
 
     async def close(self) -> None:
         self._emulator.close()

@@ -15,6 +15,7 @@ from raycons.errors import BadArgument
 from raycons.lab.variants.links import Link, Table, matching_labels, one_way_delays, table_labels
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.util.formatting import brief
+from raycons.util.grouping import group_by
 from raycons.util.numeric import real_number, whole_number
 
 ALL = "all"
@@ -166,9 +167,7 @@ def share_connections(homes: Sequence[Hashable], count: int) -> list[int]:
     >>> share_connections("abaaab", 3)
     [0, 1, 2, 0, 2, 1]
     """
-    opened: dict[Hashable, list[int]] = defaultdict(list)
-    for number, home in enumerate(homes[:count]):
-        opened[home].append(number)
+    opened = group_by(range(len(homes))[:count], homes.__getitem__)
     if not opened.keys() >= {*homes}:
         raise BadArgument(
             f"connections={count}: clients take the connections in turn, and those in different "

@@ -9,6 +9,5 @@ graph        links each output to its inputs, and each message to its sender
 conditions   the pauses, crashes, cuts and elections at each time
 paths        finds an operation's critical path
 waits        names what a step on that path waited for
-explanation  the public class
-waterfall    draws it
+explanation  the public class, and its waterfall
 """

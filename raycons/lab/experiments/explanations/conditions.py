@@ -22,11 +22,7 @@ _BEFORE_CAMPAIGN = {  # by the reason of a campaign that no election timeout has
 
 
 class Conditions:
-    """Answers questions about the events of members and links.
-
-    Args:
-        labels: the places of the members that have one.
-    """
+    """Answers questions about the events of members and links. `labels` has their places."""
 
     def __init__(self, events: Iterable[Event], labels: Mapping[str, str]) -> None:
         places = [*labels.values()]

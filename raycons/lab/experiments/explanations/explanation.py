@@ -1,15 +1,18 @@
-"""The public class for an operation's critical path."""
+"""The public class for an operation's critical path, and its picture."""
 
 from __future__ import annotations
 
 import os
+import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from textwrap import wrap
 from typing import TYPE_CHECKING
 
-from raycons.charts.saving import check_file_name, save_picture
+from raycons.charts.saving import BACKGROUND, FONT, check_file_name, save_picture
+from raycons.charts.svg import escape
 from raycons.lab.bench.harness.job_files import keep_for_download, make_parent_folder
-from raycons.lab.experiments.explanations import waterfall
 from raycons.lab.experiments.explanations.paths import Part
 from raycons.lab.experiments.tables import frame
 from raycons.trace.page import responsive_image, standalone
@@ -18,6 +21,24 @@ if TYPE_CHECKING:
     import pandas
 
 MIN_SHOWN_MS = 0.05  # a shorter part would be shown as 0.0 ms
+NARROW, WIDE = 340, 720  # pixels
+MARGIN, LINE, BAR, GAP = 10, 16, 9, 9
+TEXT_X = 160  # after the duration and the cause
+CHARACTER_WIDTH = 6.4
+RULES = """
+text { font-size: 13px; fill: light-dark(#1c2330, #e8ebf0) }
+.paper { fill: light-dark(#fff, #15191f) }
+.track { fill: light-dark(#eef1f5, #252c36) }
+.title { font-weight: bold; font-size: 14px }
+.duration { text-anchor: end }
+.network { fill: light-dark(#0b5cad, #7db8ff) }
+.disk { fill: light-dark(#c2410c, #ff9d66) }
+.queue { fill: light-dark(#14804a, #5fd39a) }
+.timeout { fill: light-dark(#8e3bb5, #d3a2f2) }
+.processing { fill: light-dark(#8a6a00, #e6c35c) }
+.unknown { fill: light-dark(#57534e, #c3bdb6) }
+"""
+LIGHT_RULES = re.sub(r"light-dark\((#\w+), #\w+\)", r"\1", RULES)  # for any SVG reader
 
 
 @dataclass(frozen=True, repr=False)
@@ -58,7 +79,7 @@ class Explanation:
         elif file.suffix.lower() == ".txt":
             file.write_text(f"{self}\n", encoding="utf-8")
         else:
-            save_picture(waterfall.svg(self._title, self._shown, waterfall.WIDE), file)
+            save_picture(_waterfall(self._title, self._shown, WIDE), file)
         keep_for_download(file)
 
     @property
@@ -72,8 +93,7 @@ class Explanation:
 
     def _repr_html_(self) -> str:
         narrow, wide = (
-            waterfall.svg(self._title, self._shown, width, is_themed=True)
-            for width in (waterfall.NARROW, waterfall.WIDE)
+            _waterfall(self._title, self._shown, width, is_themed=True) for width in (NARROW, WIDE)
         )
         return responsive_image(narrow, wide, str(self))
 
@@ -82,3 +102,40 @@ class Explanation:
             f"{it.duration_ms:7.1f} ms  {it.cause:<10}  {it.description}" for it in self._shown
         )
         return "\n".join([self._title, *lines])
+
+
+def _waterfall(title: str, parts: Sequence[Part], width: int, *, is_themed: bool = False) -> str:
+    """Draw each part as a line of text above a bar, on a shared time axis.
+
+    With `is_themed`, the picture is for browsers only, and turns dark on a dark page.
+    """
+    span = width - 2 * MARGIN
+    total_ms = max((it.start_ms + it.duration_ms for it in parts), default=1.0)
+    shapes, y = [], MARGIN
+    for line in wrap(title, int(span / (1.2 * CHARACTER_WIDTH))):
+        y += LINE
+        shapes.append(f'<text class="title" x="{MARGIN}" y="{y}">{escape(line)}</text>')
+    for part in parts:
+        y += GAP
+        shapes += [
+            f'<text class="duration" x="74" y="{y + LINE}">{part.duration_ms:.1f} ms</text>',
+            f'<text class="{part.cause}" x="82" y="{y + LINE}">{part.cause}</text>',
+        ]
+        for line in wrap(part.description, int((width - MARGIN - TEXT_X) / CHARACTER_WIDTH)):
+            y += LINE
+            shapes.append(f'<text x="{TEXT_X}" y="{y}">{escape(line)}</text>')
+        length = max(2.0, span * part.duration_ms / total_ms)
+        x = MARGIN + min(span * part.start_ms / total_ms, span - length)
+        row = f'y="{y + 5}" height="{BAR}" rx="2"'
+        shapes += [
+            f'<rect class="track" x="{MARGIN}" width="{span}" {row}/>',
+            f'<rect class="{part.cause}" x="{x:.1f}" width="{length:.1f}" {row}/>',
+        ]
+        y += BAR
+    height = y + 2 * MARGIN
+    rules = f":root {{ color-scheme: light dark }}{RULES}" if is_themed else LIGHT_RULES
+    return (
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}"'
+        f' viewBox="0 0 {width} {height}" role="img"><title>{escape(title)}</title>'
+        f"<style>text {{ {FONT} }}\n{rules}</style>{BACKGROUND}{''.join(shapes)}</svg>\n"
+    )

@@ -86,7 +86,7 @@ class _Walk:
     """Finds the segments of one operation."""
 
     def __init__(self, graph: Graph, waits: Waits) -> None:
-        self._graph, self._waits = graph, waits
+        self._graph, self._waits, self._name = graph, waits, waits.name
         self._reached: dict[int, Record] = {}
 
     def segments(self, call: Call, end_s: float) -> list[Segment]:
@@ -231,9 +231,6 @@ class _Walk:
         if request.action == actions.HELD and all(it.action != actions.SYNC for it in step):
             return [earlier]
         return [earlier, Segment(synced.began_s, DISK, f"sync at {name}", member)]
-
-    def _name(self, process: int) -> str:
-        return self._waits.name(process)
 
 
 def _cycle(visits: list[Visit], output: Record) -> list[Visit]:

@@ -97,7 +97,6 @@ class MemberNode:
         self._process.set_links(links)
 
     async def slow_disk(self, delay_s: float) -> None:
-        """Delay each sync by `delay_s`."""
         self._process.journal.slow_down(delay_s)
 
 

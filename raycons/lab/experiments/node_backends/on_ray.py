@@ -43,17 +43,13 @@ class RayNodes(RayBase, NodeBackend):
         self._name, self._secret = f"{spec.name}-{secrets.token_hex(4)}", secrets.token_bytes(32)
         self._incarnations = count(1)
         self._agreement, self._codec = AgreementMonitor(), ValueCodec()
-        self._clients: list[NodeClient] = []
+        self.clients = []
         self._transports: list[ClientTransport] = []  # theirs
         self._remarks: set[str] = set()
         super().__init__(spec, workload, hosts)
 
-    @property
-    def has_leader(self) -> bool:
-        return self._spec.has_leader
-
     def leadership(self) -> Leadership:
-        if not self.has_leader:
+        if not self.spec.has_leader:
             self._refresh(self._poll)
         return super().leadership()
 
@@ -61,20 +57,20 @@ class RayNodes(RayBase, NodeBackend):
         self._refresh(lambda: self._observe(with_logs=True))
         return sorted(self._remarks)
 
-    def with_clients(self, action: Callable[[Sequence[NodeClient], Scheduler], None]) -> None:
+    def with_clients(self, action: Callable[[Scheduler], None]) -> None:
 
         async def call() -> None:
-            action(self._clients, LoopScheduler())
+            action(LoopScheduler())
 
         background().run(call())
 
     def move_clients(self, homes: Sequence[ReplicaId]) -> None:
-        for client, transport, home in zip(self._clients, self._transports, homes, strict=True):
+        for client, transport, home in zip(self.clients, self._transports, homes, strict=True):
             if isinstance(transport, LocatedTransport):
                 client.home = transport.home = home
 
     def set_links(self, links: Links) -> float:
-        for client in self._clients:
+        for client in self.clients:
             client.delays_s = links.delays_s
         return super().set_links(links)
 
@@ -84,11 +80,11 @@ class RayNodes(RayBase, NodeBackend):
 
     async def _spawn(self, member: RayMember, folder: str) -> None:
         spec = NodeSpec(
-            self._spec.name,
+            self.spec.name,
             self._protocol,
             self._greeting(member.id),
             self._secret,
-            [member_label(id) for id in self._spec.duties],
+            [member_label(id) for id in self.spec.duties],
             len(self._workload.locations),
             folder,
             self._links,
@@ -121,13 +117,13 @@ class RayNodes(RayBase, NodeBackend):
             self._transports.append(transport)
             client.send, client.delays_s = transport.send, self._links.delays_s
             transport.update_addresses(dict(self._addresses))
-            self._clients.append(client)
-        return [*self._clients]
+            self.clients.append(client)
+        return [*self.clients]
 
     def _observed(self, member: RayMember, seen: Observation) -> None:
         self._remarks.update(seen.remarks)
         if any(event.kind is Kind.ROLE and event.role == "leader" for event in seen.events):
-            self._spec = self._spec._replace(has_leader=True)
+            self.spec = self.spec._replace(has_leader=True)
         for decision in seen.decisions:
             try:
                 conflict = self._agreement.observe(member.name, self._codec.decode(decision))

@@ -124,7 +124,6 @@ class NodeRunner:
         self._has_failed = False
 
     def start(self) -> None:
-        """Initialize the node."""
         self._call(self.host.start)
 
     def connected(self, peer: ReplicaId) -> None:
@@ -141,7 +140,6 @@ class NodeRunner:
         self._call(self.host.deliver, member_label(sender), message.kind, message.fields)
 
     def client_received(self, client: ClientId, message: Hello | ClientRequest) -> None:
-        """A message from a client."""
         if isinstance(message, Hello):
             self._clients[message.connection] = client
             if self.led_term:

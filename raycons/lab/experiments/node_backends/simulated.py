@@ -93,8 +93,8 @@ class SimulatedNodes(SimulatedBase["_Process"], NodeBackend):
             self._remarks |= member.runner.host.remarks()
         return sorted(self._remarks.values())
 
-    def with_clients(self, action: Callable[[Sequence[NodeClient], Scheduler], None]) -> None:
-        action(self.clients, self)
+    def with_clients(self, action: Callable[[Scheduler], None]) -> None:
+        action(self)
 
     def move_clients(self, homes: Sequence[ReplicaId]) -> None:
         self.network.locate_clients(homes)
@@ -106,12 +106,8 @@ class SimulatedNodes(SimulatedBase["_Process"], NodeBackend):
             client.delays_s = links.delays_s
         return super().set_links(links)
 
-    @property
-    def has_leader(self) -> bool:
-        return self.spec.has_leader
-
     def leadership(self) -> Leadership:
-        if not self.has_leader and any(each.runner.has_led for each in self.members.values()):
+        if not self.spec.has_leader and any(each.runner.has_led for each in self.members.values()):
             self.spec = self.spec._replace(has_leader=True)
         return super().leadership()
 

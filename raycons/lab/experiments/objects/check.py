@@ -124,11 +124,8 @@ def _lost_results(calls: Sequence[MethodCall]) -> list[str]:
     """One remark for each method whose arguments or results do not reach their receiver."""
     outcomes = [(call.key, call.outcome) for call in reversed(calls) if call.outcome]
     lost = (Status.RESULT_LOST, Status.REFUSED)
-    return [
-        *{
-            method: it.text for method, it in outcomes if it.status in lost and not is_waiting(it)
-        }.values()
-    ]
+    texts = {name: it.text for name, it in outcomes if it.status in lost and not is_waiting(it)}
+    return [*texts.values()]
 
 
 def _describe(classes: CallerClasses, start_s: float, call: MethodCall) -> str:

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from raycons.runtime.member.process.user_object import UserObject
 from raycons.runtime.objects.digests import field_digests
 from raycons.runtime.objects.machine import ObjectMachine
 from raycons.runtime.objects.running.instance import Instance
@@ -93,6 +94,13 @@ class ReportingMachine(ObjectMachine):
                 CopyState(member, copy.changed, self.revision, fields, copy.divergence)
             )
         return news
+
+
+class ReportingObject(UserObject):
+    """That of a member on Ray. It has no directory, so it blames no call for a step's kill."""
+
+    machine_class = ReportingMachine
+    machine: ReportingMachine
 
 
 def digests_of(instance: Instance) -> dict[str, int]:
