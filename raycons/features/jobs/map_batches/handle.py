@@ -24,7 +24,6 @@ from raycons.features.jobs.maps.failures import retry_some, units_at
 from raycons.features.jobs.maps.handle import AsyncJob, retry_until_timeout
 from raycons.features.jobs.maps.progress import Progress
 from raycons.features.jobs.maps.results import time_limit
-from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.jobs.maps.tables.methods import require_pandas
@@ -210,8 +209,7 @@ class AsyncFileJob(AsyncJob[None]):
         require_pyarrow()
         from raycons.features.jobs.map_batches.failures import first_failed_rows
 
-        batches, records = BatchCatalog(self._client), self._records
-        selection = await self._selection()
+        records, selection = self._records, await self._selection()
         rows = await asyncio.to_thread(first_failed_rows, self.output, None)
         count, shards = sum(group_id(each.error) == group for each in rows), []
         for each in await first_errors(records, selection, selection.total):
@@ -223,8 +221,8 @@ class AsyncFileJob(AsyncJob[None]):
 
         async def release() -> int:
             revision = await records.revision()
-            await batches.update(records.id, lambda now: now.retrying_group(group, revision))
-            await retry_some(batches, records, units_at(selection, shards))
+            await records.update_spec(lambda now: now.retrying_group(group, revision))
+            await retry_some(records, units_at(selection, shards))
             return count
 
         return await self._resume(release) if count else 0

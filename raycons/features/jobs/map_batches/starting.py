@@ -187,19 +187,19 @@ async def start_job(
         id, spec = await starting.end()
     finally:
         await starting.close()
+    records = BatchRecords(client, id)
     if spec.kept_rows:
-        await count_kept_rows(BatchRecords(client, id), spec, work)
+        await count_kept_rows(records, spec, work)
     if work.earlier:
-        await _release_failures(client, id, spec, work)
+        await _release_failures(records, spec, work)
     return id, spec
 
 
-async def _release_failures(client: AsyncClient, id: str, spec: BatchSpec, work: Work) -> None:
+async def _release_failures(records: BatchRecords, spec: BatchSpec, work: Work) -> None:
     """Give another try to what this run may have mended, apart from the code."""
-    batches, records = BatchCatalog(client), BatchRecords(client, id)
     selection = await records.selection(spec)
     if work.earlier and work.earlier.schema != work.record.schema:
-        await retry_failures(batches, records, selection)
+        await retry_failures(records, selection)
     elif (await count_results(records, selection)).failed:
         # A shard that has failed as a whole has no file, so a new cluster would run it, too.
         ends = (await unit_ends(records)).items()
@@ -208,7 +208,7 @@ async def _release_failures(client: AsyncClient, id: str, spec: BatchSpec, work:
             for name, (unit, end) in ends
             if end.failure or (end.has_failed_rows and name in work.transient)
         ]:
-            await release_units(batches, records, units)
+            await release_units(records, units)
 
 
 def report(prepared: Prepared) -> None:

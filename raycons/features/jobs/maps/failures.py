@@ -5,12 +5,12 @@ program ends in it. The wish for all failures is `BatchSpec.retried`. That for s
 with their units. There is one such key, so each `retry` first completes the one before it.
 """
 
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from raycons.errors import BadArgument, JobDeleted
 from raycons.features.jobs.maps.core.bitmaps import (
@@ -24,11 +24,9 @@ from raycons.features.jobs.maps.core.bitmaps import (
 )
 from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
 from raycons.features.jobs.maps.core.execution import ResultRecord, StoreResults, UnitResult
-from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.outcomes import is_transient_failure
 from raycons.features.jobs.maps.storage.records import BatchRecords, inlined_value
 from raycons.features.jobs.maps.storage.selection import UnitSelection
-from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.kv.transactions import Condition
 from raycons.util.formatting import brief
 from raycons.util.numeric import whole_number
@@ -46,15 +44,8 @@ async def list_failures(
     records: BatchRecords, selection: UnitSelection, among: Mapping[int, int] | None = None
 ) -> list[FailedInput]:
     """The inputs that have failed, in their order; `among`: only these sets of units, by page."""
-    found: dict[int, UnitResult] = {}
-    for page, bitmap in (await records.results.pages()).items():
-        if failed := bitmap.failed & (selection.pages if among is None else among).get(page, 0):
-            async for _, record in records.results.records_of(page):
-                found |= {
-                    unit: result
-                    for unit, result in enumerate(record.results, record.first)
-                    if failed >> unit % PAGE & 1
-                }
+    units = selection.pages if among is None else among
+    found = {unit: it async for unit, it in _failures(records, lambda page: units.get(page, 0))}
     return [
         FailedInput(position, unit, found[unit])
         for position, unit in enumerate(selection.units)
@@ -62,23 +53,30 @@ async def list_failures(
     ]
 
 
-async def retry_failures(
-    batches: BatchCatalog, records: BatchRecords, selection: UnitSelection
-) -> int:
+async def _failures(
+    records: BatchRecords, units_in: Callable[[int], int]
+) -> AsyncIterator[tuple[int, UnitResult]]:
+    """The failed ones of the given units, each with its result."""
+    for page, bitmap in (await records.results.pages()).items():
+        if failed := bitmap.failed & units_in(page):
+            async for _, record in records.results.records_of(page):
+                for unit, result in enumerate(record.results, record.first):
+                    if failed >> unit % PAGE & 1:
+                        yield unit, result
+
+
+async def retry_failures(records: BatchRecords, selection: UnitSelection) -> int:
     """Have the failed units run again; returns the number of inputs whose unit this is."""
-    await finish_retry(batches, records)
+    await finish_retry(records)
     pages = await records.results.pages()
     count = sum((each.failed & selection.pages.get(n, 0)).bit_count() for n, each in pages.items())
     # Unfinished units may have failed rows.
     if count or await records.rows.awaits_last_step((await records.read_spec())[1]):
-        await _mark_reruns(batches, records, selection.pages)
+        await _mark_reruns(records, selection.pages)
         until = await records.revision()
         # First of all: the scheduler goes on with the release if this program ends in it.
-        await batches.update(
-            records.id,
-            lambda now: msgspec.structs.replace(
-                now, retried=max(now.retried, until), retried_groups=()
-            ),
+        await records.update_spec(
+            lambda now: replace(now, retried=max(now.retried, until), retried_groups=())
         )
         await clear_failures(records, until)
     return count
@@ -89,7 +87,7 @@ def units_at(selection: UnitSelection, numbers: Any) -> dict[int, int]:
 
     A `FailedUnit` or a `UnitError` stands for its number, and a single one for a list.
     """
-    found: defaultdict[int, int] = defaultdict(int)
+    units = []
     is_one = isinstance(getattr(numbers, "number", None), int) or not isinstance(numbers, Iterable)
     for each in [numbers] if is_one else numbers:
         number = whole_number(getattr(each, "number", each))
@@ -98,9 +96,8 @@ def units_at(selection: UnitSelection, numbers: Any) -> dict[int, int]:
                 f"there is no unit {brief(each)}; expected a number from 0 to "
                 f"{selection.total - 1:,}"
             )
-        page, offset = divmod(selection.units[number], PAGE)
-        found[page] |= 1 << offset
-    return found
+        units.append(selection.units[number])
+    return bitmaps_by_page(units)
 
 
 async def failed_among(records: BatchRecords, units: Mapping[int, int]) -> dict[int, int]:
@@ -109,12 +106,12 @@ async def failed_among(records: BatchRecords, units: Mapping[int, int]) -> dict[
     return {n: some for n, each in pages.items() if (some := each.failed & units.get(n, 0))}
 
 
-async def retry_some(batches: BatchCatalog, records: BatchRecords, units: Mapping[int, int]) -> int:
+async def retry_some(records: BatchRecords, units: Mapping[int, int]) -> int:
     """Have those of these sets of units run again that have failed; returns their number."""
     if failed := await failed_among(records, units):
-        await _mark_reruns(batches, records, failed)
-        await begin_retry(batches, records, failed)
-        await finish_retry(batches, records)
+        await _mark_reruns(records, failed)
+        await begin_retry(records, failed)
+        await finish_retry(records)
     return sum(some.bit_count() for some in failed.values())
 
 
@@ -122,17 +119,12 @@ async def transient_failures(
     records: BatchRecords, units_in: Callable[[int], int]
 ) -> dict[int, int]:
     """The sets of the given units that have failed with a transient error, by page."""
-    found: defaultdict[int, int] = defaultdict(int)
-    for page, bitmap in (await records.results.pages()).items():
-        if failed := bitmap.failed & units_in(page):
-            async for _, record in records.results.records_of(page):
-                for at, result in enumerate(record.results, record.first % PAGE):
-                    with suppress(JobDeleted):  # another process has removed the failure
-                        if failed >> at & 1 and is_transient_failure(
-                            await records.unpack(result.data)
-                        ):
-                            found[page] |= 1 << at
-    return found
+    found = []
+    async for unit, result in _failures(records, units_in):
+        with suppress(JobDeleted):  # another process has removed the failure
+            if is_transient_failure(await records.unpack(result.data)):
+                found.append(unit)
+    return bitmaps_by_page(found)
 
 
 async def end_of_reruns(
@@ -148,39 +140,33 @@ async def end_of_reruns(
     )
 
 
-async def _mark_reruns(
-    batches: BatchCatalog, records: BatchRecords, units: Mapping[int, int]
-) -> None:
+async def _mark_reruns(records: BatchRecords, units: Mapping[int, int]) -> None:
     """Keep the transient failures among these units from pausing the batch when they recur."""
     _, spec = await records.read_spec()
     if spec.has_rows:  # its output folder has that information
         return
     if failed := await transient_failures(records, lambda page: units.get(page, 0)):
         end = await end_of_reruns(records, await records.selection(spec), failed)
-        await batches.update(
-            records.id,
-            lambda now: msgspec.structs.replace(now, retried_below=max(now.retried_below, end)),
+        await records.update_spec(
+            lambda now: replace(now, retried_below=max(now.retried_below, end))
         )
 
 
-async def begin_retry(
-    batches: BatchCatalog, records: BatchRecords, failed: Mapping[int, int]
-) -> None:
+async def begin_retry(records: BatchRecords, failed: Mapping[int, int]) -> None:
     """Store the wish to retry these sets of units, which `finish_retry` carries out."""
     wish = msgspec.msgpack.encode({page: to_bytes(some) for page, some in failed.items()})
     packed = await records.pack(wish)
     while not await records.errors.begin_retry(packed):
-        await records.read_spec()  # raises JobDeleted
-        await finish_retry(batches, records)
+        await finish_retry(records)
 
 
-async def finish_retry(batches: BatchCatalog, records: BatchRecords) -> None:
+async def finish_retry(records: BatchRecords) -> None:
     """Complete the `retry` of some units, if one has begun. Several processes can do it at once."""
     if (found := await records.errors.retrying()) is None:
         return
     until, packed = found
-    await batches.update(records.id, _redone(until))  # first; see `summing`
-    _, spec = await records.read_spec()
+    # First; see `summing`.
+    spec = await records.update_spec(lambda now: replace(now, redone=max(now.redone, until)))
     with suppress(JobDeleted):  # another process was faster
         wish = msgspec.msgpack.decode(await records.unpack(packed), type=dict[int, bytes])
         for page, units in wish.items():
@@ -189,10 +175,6 @@ async def finish_retry(batches: BatchCatalog, records: BatchRecords) -> None:
             await _clear_page(records, page, from_bytes(units), until)
         await records.errors.end_retry(until)
         await records.delete_large(packed)
-
-
-def _redone(revision: int) -> Callable[[BatchSpec], BatchSpec]:
-    return lambda now: msgspec.structs.replace(now, redone=max(now.redone, revision))
 
 
 async def clear_failures(records: BatchRecords, until: int) -> None:
@@ -213,14 +195,14 @@ async def _clear_page(records: BatchRecords, page: int, units: int, until: int) 
             await _remove_from_record(records, page, record, revision, failed & units)
 
 
-async def release_units(batches: BatchCatalog, records: BatchRecords, units: Iterable[int]) -> None:
+async def release_units(records: BatchRecords, units: Iterable[int]) -> None:
     """Have these units run again, whatever their results are."""
     by_page = bitmaps_by_page(units)
     condition = records.has_code((await records.code_record())[0])
     for page, released in by_page.items():
         await remove_results(records, page, released, condition)
     revision = await records.revision()  # a new spec has the scheduler look for units again
-    await batches.update(records.id, lambda now: msgspec.structs.replace(now, redone=revision))
+    await records.set_in_spec(redone=revision)
 
 
 async def remove_results(

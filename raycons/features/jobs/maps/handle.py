@@ -11,17 +11,9 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import (
-    AsyncIterator,
-    Awaitable,
-    Callable,
-    Iterable,
-    Iterator,
-)
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
-
-import msgspec
 
 from raycons.errors import BadArgument, JobCancelled, OutcomeUnknown, RayconsError, Unavailable
 from raycons.features.jobs.maps.bar import ProgressBar, find_display
@@ -300,7 +292,8 @@ class AsyncJob[R](TableMethods, NotPicklable):
 
     async def cancel(self, *, timeout: float | None = None) -> None:
         """Stop the job and keep its results. Call `retry` or rerun `map` to resume it."""
-        await retry_until_timeout(partial(self._change, is_cancelled=True), timeout, OutcomeUnknown)
+        cancel = partial(self._records.set_in_spec, is_cancelled=True)
+        await retry_until_timeout(cancel, timeout, OutcomeUnknown)
 
     async def delete(self, *, timeout: float | None = None) -> bool:
         """Delete the job and its results. Return whether it existed."""
@@ -356,23 +349,22 @@ class AsyncJob[R](TableMethods, NotPicklable):
         return await in_calling_thread(list, (it._replace(input=decode(it.input)) for it in found))
 
     async def _retry(self, units: object = None, group: str | None = None) -> int:
-        batches, records = BatchCatalog(self._client), self._records
-        selection = await self._selection()
+        records, selection = self._records, await self._selection()
         if units is None and group is None:
-            return await self._resume(partial(retry_failures, batches, records, selection))
+            return await self._resume(partial(retry_failures, records, selection))
         if group is None:
             chosen = await in_calling_thread(units_at, selection, units)
         else:
             chosen = await failed_units(records, selection, group)
         failed = await failed_among(records, chosen)
-        return await self._resume(partial(retry_some, batches, records, failed)) if failed else 0
+        return await self._resume(partial(retry_some, records, failed)) if failed else 0
 
     async def _resume(self, release: Callable[[], Awaitable[int]]) -> int:
         """Have the units run that `release` frees, and all others without a result."""
         await self._move_to_this_job()
         await self._waiter.begin()
         count = await release()
-        await self._change(is_cancelled=False, paused="")
+        await self._records.set_in_spec(is_cancelled=False, paused="")
         return count
 
     async def _move_to_this_job(self) -> None:
@@ -380,12 +372,7 @@ class AsyncJob[R](TableMethods, NotPicklable):
         _, spec = await self._records.read_spec()
         if "ray" in sys.modules and not await runs_elsewhere(self._records, spec, this_job()):
             if job := await ensure_job_coordinator(self._client, self._cluster, spec.job):
-                await self._change(job=job)
-
-    async def _change(self, **fields: Any) -> None:
-        await BatchCatalog(self._client).update(
-            self._records.id, lambda before: msgspec.structs.replace(before, **fields)
-        )
+                await self._records.set_in_spec(job=job)
 
     async def _selection(self) -> UnitSelection:
         if self._spec.is_open:  # another program reads the inputs

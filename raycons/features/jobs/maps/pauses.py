@@ -9,19 +9,15 @@ import msgspec
 
 from raycons.errors import JobPaused
 from raycons.features.jobs.maps.errors import error_groups
-from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.outcomes import decode_failure
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.runtime.client.retrying import retry_until_served
-from raycons.runtime.client.shell import AsyncClient
 from raycons.util.error_groups import example_of
 
 
-async def pause(
-    client: AsyncClient, id: str, spec: BatchSpec, reason: str, failure: bytes = b""
-) -> None:
+async def pause(records: BatchRecords, spec: BatchSpec, reason: str, failure: bytes = b"") -> None:
     """Run no more units, unless the batch has other code than `spec` by now, or goes on anew.
 
     `failure` is the error behind the reason, from `encode_failure`. Raises JobDeleted.
@@ -34,8 +30,8 @@ async def pause(
         return msgspec.structs.replace(now, paused=reason) if is_same else now
 
     if failure:
-        await BatchRecords(client, id).put_pause_failure(reason, failure)
-    await BatchCatalog(client).update(id, paused)
+        await records.put_pause_failure(reason, failure)
+    await records.update_spec(paused)
 
 
 async def most_common_error(records: BatchRecords, selection: UnitSelection) -> str:

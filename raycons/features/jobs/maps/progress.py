@@ -6,7 +6,6 @@ from collections import deque
 from typing import Any, NamedTuple, Self
 
 from raycons.errors import PythonMismatch
-from raycons.features.jobs.maps.core.bitmaps import PAGE
 from raycons.features.jobs.maps.provenance import check_stored_python
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.row_records import RowTotals
@@ -166,7 +165,7 @@ async def _progress_of(records: BatchRecords, selection: UnitSelection) -> Progr
     left = counts.total - counts.done - counts.failed
     left_s = left / per_second if per_second and left else None
     unit, age_s = throughput.straggler or (0, 0.0)
-    if not age_s or not selection.units_in(unit // PAGE) >> unit % PAGE & 1:
+    if not age_s or unit not in selection:
         return counts._replace(per_second=per_second, left_s=left_s)
     # The rate says nothing about a straggler, which may run as long again.
     left_s = left_s if left_s is not None and left_s > age_s else None

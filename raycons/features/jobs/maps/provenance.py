@@ -429,7 +429,7 @@ async def _stale_checkpoints(
     return [
         unit
         async for unit, checkpoint in records.checkpoints.scan()
-        if selection.units_in(unit // PAGE) >> unit % PAGE & 1
+        if unit in selection
         and not msgspec.msgpack.decode(checkpoint.version, type=CodeVersion).matches(wanted)
     ]
 

@@ -87,16 +87,13 @@ class Publisher:
         while not (self.has_begun or self._waits_for_end):
             await self._begin(records, matcher)
         if self.has_begun:
-            spec = await self._batches.update(records.id, partial(_grown, matcher))
+            spec = await records.update_spec(partial(_grown, matcher))
             await check_not_stopped(records, spec)
             matcher.follow(spec)
 
     async def seal(self, records: BatchRecords, matcher: InputMatcher) -> BatchSpec:
         """Use the present inputs, function and options; raises BadArgument if they are refused."""
-        version, selection = (
-            CodeVersion.of(self._wanted),
-            UnitSelection.decode(encode(matcher.units)),
-        )
+        version, selection = CodeVersion.of(self._wanted), matcher.selection()
         sealed, is_stored = self._wanted, False
         # Count again after the change: workers of the previous function store results until then.
         while True:
@@ -110,7 +107,7 @@ class Publisher:
             # A later program may have brought its own function, whose failures are not ours to end.
             if is_stored and not (redo or (runs_again and provenance.is_present(version))):
                 if self._is_retrying:
-                    await finish_retry(self._batches, records)
+                    await finish_retry(records)
                 return sealed
             await matcher.check_whole(before)
             runs_again |= await self._retry_transient(records, selection)
@@ -156,7 +153,7 @@ class Publisher:
             self._is_retrying = bool(failed)
             if failed:
                 self._retried_below = await end_of_reruns(records, selection, failed)
-                await begin_retry(self._batches, records, failed)
+                await begin_retry(records, failed)
         return bool(self._is_retrying)
 
     async def _with_function(self, records: BatchRecords, before: BatchSpec | None) -> BatchSpec:

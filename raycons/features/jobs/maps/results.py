@@ -13,11 +13,7 @@ from raycons.features.jobs.maps.bar import ProgressBar
 from raycons.features.jobs.maps.core.execution import UnitResult
 from raycons.features.jobs.maps.progress import Progress
 from raycons.features.jobs.maps.reading import ResultReader
-from raycons.features.jobs.maps.storage.outcomes import (
-    decode_failure,
-    decode_result,
-    unreadable_result,
-)
+from raycons.features.jobs.maps.storage.outcomes import decode_failure, unreadable_result
 from raycons.features.jobs.maps.storage.records import (
     BatchRecords,
     inline_value,
@@ -27,6 +23,7 @@ from raycons.features.jobs.maps.storage.records import (
 from raycons.features.jobs.maps.waiting import Waiter
 from raycons.runtime.client import long_waits
 from raycons.runtime.serialization.arrays import RowLoader
+from raycons.runtime.serialization.pickles import loads
 
 RETRY_S = 0.5
 REASON_S = 0.5  # after a timeout, to ask why the job is blocked
@@ -125,7 +122,7 @@ class Results[R](AsyncIterator[R]):
             try:
                 if result.data.startswith(self._rows.start):
                     return self._rows.load(result.data)  # type: ignore[no-any-return]
-                return decode_result(inlined_value(result.data) or b"")  # type: ignore[no-any-return]
+                return loads(inlined_value(result.data) or b"")  # type: ignore[no-any-return]
             except Exception as cause:  # noqa: BLE001  a module is missing, or a user's class raises
                 error = unreadable_result(
                     self._reading.position_of(unit), self._reading.name, cause

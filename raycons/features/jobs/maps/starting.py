@@ -53,7 +53,7 @@ from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.keys import READERS
 from raycons.features.jobs.maps.storage.leased_keys import LeasedKey
 from raycons.features.jobs.maps.storage.records import BatchRecords, inline_value
-from raycons.features.jobs.maps.storage.selection import UnitSelection, encode, encode_first
+from raycons.features.jobs.maps.storage.selection import encode
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.jobs.maps.waiting import Waiter
 from raycons.features.locks.lease import AsyncLease
@@ -179,11 +179,9 @@ class BatchStarter:
         async with self._storing:
             await self._take()
             await self._matcher.end()
-            units = self._matcher.units
             if self._found is None:
-                return while_reading(Progress(0, 0, len(units)))
-            chains = encode(units) if self._wanted.is_keyed else encode_first(len(units))
-            return while_reading(await progress_of(self._found, UnitSelection.decode(chains)))
+                return while_reading(Progress(0, 0, len(self._matcher.units)))
+            return while_reading(await progress_of(self._found, self._matcher.selection()))
 
     async def end(self) -> tuple[str, BatchSpec]:
         """All inputs were added. Returns the identity and the spec of the batch.
@@ -235,7 +233,7 @@ class BatchStarter:
             return
         waiter.end()
         with suppress(RayconsError):  # the error of the limit says more
-            await self._batches.update(records.id, lambda now: replace(now, is_cancelled=True))
+            await records.set_in_spec(is_cancelled=True)
 
     async def _compare_contents(self, content_of: ContentOf) -> None:
         records = self._found or self._draft

@@ -79,7 +79,7 @@ class UnitReader:
             for wanted in [each for each in units if each in digests]:
                 for unit, at in enumerate(range(DIGEST_BYTES, len(digests), step), first):
                     # An input that has changed has left another unit with its key.
-                    if digests.startswith(wanted, at) and _selects(selection, unit):
+                    if digests.startswith(wanted, at) and unit in selection:
                         units[wanted] = unit
             if next(iter(units.values())) is not None:
                 break
@@ -191,7 +191,3 @@ class UnitReader:
                 )
         history = (await read_plan(self._records, unit // PAGE)).history
         return found._replace(attempts=history.tries.get(unit % PAGE, 0))
-
-
-def _selects(selection: UnitSelection, unit: int) -> bool:
-    return bool(selection.units_in(unit // PAGE) >> unit % PAGE & 1)

@@ -14,7 +14,7 @@ from raycons.features.jobs.maps.inputs.matching import InputMatcher
 from raycons.features.jobs.maps.running.worker import BatchWorker
 from raycons.features.jobs.maps.starting import BatchStarter
 from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
-from raycons.features.jobs.maps.storage.outcomes import decode_failure, decode_result
+from raycons.features.jobs.maps.storage.outcomes import decode_failure
 from raycons.features.jobs.maps.storage.records import BatchRecords, Throughput
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.jobs.maps.storage.spec import BatchSpec
@@ -22,6 +22,7 @@ from raycons.features.locks.lease import AsyncLease
 from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.client.shell import AsyncClient
+from raycons.runtime.serialization.pickles import loads
 from tests.runtime.client.cluster import ADDRESSES, Cluster
 
 
@@ -113,7 +114,7 @@ def results(client: BlockingClient, id: str) -> list[Any]:
         found: list[Any] = []
         while some := await records.results.records_from(len(found)):
             for result in [result for record in some for result in record.results]:
-                decode = decode_failure if result.failed else decode_result
+                decode = decode_failure if result.failed else loads
                 found.append(decode(await records.unpack(result.data)))
         return found
 

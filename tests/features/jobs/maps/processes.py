@@ -32,11 +32,7 @@ from raycons.features.jobs.maps.running.scheduler import BatchScheduler
 from raycons.features.jobs.maps.starting import BatchStarter
 from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.keys import DATA, DRAFTS
-from raycons.features.jobs.maps.storage.outcomes import (
-    decode_failure,
-    decode_result,
-    encode_failure,
-)
+from raycons.features.jobs.maps.storage.outcomes import decode_failure, encode_failure
 from raycons.features.jobs.maps.storage.records import BatchRecords, inline_value, inlined_value
 from raycons.features.jobs.maps.storage.row_records import Ending
 from raycons.features.jobs.maps.storage.spec import BatchSpec
@@ -292,12 +288,12 @@ class World:
     async def retry(self, client: AsyncClient) -> None:
         id, spec = await find_batch(client)
         records = BatchRecords(client, id)
-        await retry_failures(BatchCatalog(client), records, await records.selection(spec))
+        await retry_failures(records, await records.selection(spec))
 
     async def cancel(self, client: AsyncClient) -> None:
         id, _ = await find_batch(client)
-        await BatchCatalog(client).update(
-            id, lambda now: msgspec.structs.replace(now, is_cancelled=True)
+        await BatchRecords(client, id).update_spec(
+            lambda now: msgspec.structs.replace(now, is_cancelled=True)
         )
 
     async def forget(self, client: AsyncClient) -> None:
@@ -373,7 +369,7 @@ class World:
                     recorded |= 1 << offset
                     failed |= result.failed << offset
                     page_then = loads(inputs[offset - record.first % PAGE][1:])
-                    assert result.failed or decode_result(result.data[1:])[0] == page_then
+                    assert result.failed or loads(result.data[1:])[0] == page_then
             assert (recorded, failed) == bitmap
 
 
@@ -401,7 +397,7 @@ async def results(reading: ResultReader) -> list[tuple[Page, bool, bytes]]:
     while some := await reading.next():
         for _, result in some:
             data = result.data[1:]
-            page, code = decode_failure(data).args if result.failed else decode_result(data)
+            page, code = decode_failure(data).args if result.failed else loads(data)
             found.append((page, result.failed, code))
     return found
 

@@ -19,7 +19,6 @@ from raycons.features.jobs.maps.errors import error_groups, failed_units, first_
 from raycons.features.jobs.maps.failures import retry_failures, retry_some, units_at
 from raycons.features.jobs.maps.progress import progress_of
 from raycons.features.jobs.maps.running.scheduler import BatchScheduler
-from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.keys import DATA
 from raycons.features.jobs.maps.storage.outcomes import encode_failure
 from raycons.features.jobs.maps.storage.records import BatchRecords, inline_value
@@ -66,9 +65,7 @@ class Failed:
         return self.client.run(lambda it: call(BatchRecords(it, self.id), *arguments))
 
     def change(self, call: Any, *arguments: Any) -> Any:
-        return self.client.run(
-            lambda it: call(BatchCatalog(it), BatchRecords(it, self.id), *arguments)
-        )
+        return self.client.run(lambda it: call(BatchRecords(it, self.id), *arguments))
 
     def groups(self, selection: UnitSelection = ALL) -> dict[str, int]:
         return {each.id: each.count for each in self.ask(error_groups, selection, None)}
@@ -155,9 +152,9 @@ def test_a_rare_error_does_not_vanish_behind_messages_that_all_differ(batch: Fai
 
 
 def test_the_retry_of_one_unit_takes_none_from_a_retry_of_all_that_has_begun(batch: Failed) -> None:
-    async def begin(batches: BatchCatalog, records: BatchRecords) -> int:
+    async def begin(records: BatchRecords) -> int:
         until = await records.revision()
-        await batches.update(records.id, lambda now: msgspec.structs.replace(now, retried=until))
+        await records.set_in_spec(retried=until)
         return until
 
     until = batch.change(begin)
@@ -173,7 +170,7 @@ def test_a_retry_of_some_units_that_was_killed_is_completed(
     async def killed(client: AsyncClient) -> None:
         with monkeypatch.context() as patch, suppress(Killed):
             patch.setattr(failures, "_clear_page", die)
-            await retry_some(BatchCatalog(client), BatchRecords(client, batch.id), {1: 1 << 999})
+            await retry_some(BatchRecords(client, batch.id), {1: 1 << 999})
 
     async def die(*_: object) -> None:
         raise Killed

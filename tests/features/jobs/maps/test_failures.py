@@ -18,7 +18,6 @@ from raycons.features.jobs.maps.failures import (
 from raycons.features.jobs.maps.reading import OrderedReader
 from raycons.features.jobs.maps.running.scheduler import BatchScheduler
 from raycons.features.jobs.maps.starting import BatchStarter
-from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.jobs.maps.storage.spec import BatchSpec
@@ -48,7 +47,7 @@ def count(number: int) -> int:
 
 
 async def retry(client: AsyncClient, id: str) -> int:
-    return await retry_failures(BatchCatalog(client), BatchRecords(client, id), ALL)
+    return await retry_failures(BatchRecords(client, id), ALL)
 
 
 def failed(client: BlockingClient, id: str) -> list[int]:
@@ -110,7 +109,7 @@ def test_retried_transient_failures_count_as_a_rerun(units: int | None, below: i
         run_all(client, id := create_batch(client, "ask", ask, range(4)), 4)
         call = retry_some if units else retry_failures
         chosen = {0: units} if units else UnitSelection([(0, 4)])
-        client.run(lambda client: call(BatchCatalog(client), BatchRecords(client, id), chosen))
+        client.run(lambda client: call(BatchRecords(client, id), chosen))
         _, stored = client.run(lambda client: BatchRecords(client, id).read_spec())
     assert stored.retried_below == below
 
@@ -119,7 +118,7 @@ def test_a_second_retry_extends_the_rerun_of_the_first() -> None:
     async def retry_each(client: AsyncClient) -> BatchSpec:
         records = BatchRecords(client, id)
         for unit in (1, 3):
-            await retry_some(BatchCatalog(client), records, {0: 1 << unit})
+            await retry_some(records, {0: 1 << unit})
         return (await records.read_spec())[1]
 
     with in_memory_client() as client:

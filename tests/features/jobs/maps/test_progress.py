@@ -51,7 +51,7 @@ def test_a_batch_runs_waits_is_cancelled_and_deleted() -> None:
         ).straggler == "unit 5 has been running for 1:01"
         await records.put_throughput(Throughput(2.0, "no GPU"))
         assert await progress_of(records, everything) == Progress(3, 1, 10, trouble="no GPU")
-        await batches.update(id, lambda each: msgspec.structs.replace(each, is_cancelled=True))
+        await records.update_spec(lambda each: msgspec.structs.replace(each, is_cancelled=True))
         assert await progress_of(records, everything) == Progress(3, 1, 10, cancelled=True)
         await batches.delete("inverses", id)
         with pytest.raises(JobDeleted):

@@ -323,7 +323,7 @@ def test_a_batch_without_a_record_is_known_by_its_source(program: Program) -> No
 def test_an_earlier_release_cancels_a_batch_or_changes_its_function(program: Program) -> None:
     def change(**fields: Any) -> None:
         edit = partial(msgspec.structs.replace, fingerprint="", **fields)
-        program.client.run(lambda client: BatchCatalog(client).update(program.id, edit))
+        program.client.run(lambda client: BatchRecords(client, program.id).update_spec(edit))
 
     program.start("a", range(4))
     program.run(2)

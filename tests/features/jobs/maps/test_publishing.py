@@ -8,7 +8,6 @@ import random
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
-import msgspec
 import pytest
 
 from raycons.errors import BadArgument, JobCancelled, JobPaused
@@ -72,9 +71,7 @@ class Scene:
 
     async def change(self, **fields: Any) -> None:
         records, _ = await self.batch()
-        await BatchCatalog(self.client).update(
-            records.id, lambda now: msgspec.structs.replace(now, **fields)
-        )
+        await records.set_in_spec(**fields)
 
     async def run(self) -> None:
         """Run all units that may run now."""

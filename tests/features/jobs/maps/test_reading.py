@@ -106,7 +106,7 @@ def test_the_liveness_check_fails_for_a_cancelled_or_deleted_batch() -> None:
         batches, records = BatchCatalog(client), BatchRecords(client, id)
         liveness = LivenessCheck(records, UnitSelection([(0, 10)]))
         await liveness.check()
-        await batches.update(id, lambda now: msgspec.structs.replace(now, is_cancelled=True))
+        await records.update_spec(lambda now: msgspec.structs.replace(now, is_cancelled=True))
         with pytest.raises(JobCancelled):
             await liveness.check()
         await store(records, 0, 10)

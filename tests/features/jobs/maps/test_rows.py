@@ -10,7 +10,6 @@ from raycons.features.jobs.maps.core.planner import Run, RunPlanner
 from raycons.features.jobs.maps.running.row_unit import RowUnit, Superseded
 from raycons.features.jobs.maps.running.rows import FIRST_FAILURES_S, RowSums
 from raycons.features.jobs.maps.running.worker import BatchWorker
-from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.plans import StoredPlans
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.row_records import RowRecords, UnitRows
@@ -92,7 +91,9 @@ def test_only_the_latest_run_of_a_selected_unit_passes_the_fence(change: str) ->
             runs.append(planner.next_run(0.0))
             client.run(lambda it: StoredPlans(BatchRecords(it, id)).store(planner, SPEC))  # noqa: B023
         if change == "not selected":
-            client.run(lambda it: BatchCatalog(it).update(id, lambda now: replace(now, total=0)))
+            client.run(
+                lambda it: BatchRecords(it, id).update_spec(lambda now: replace(now, total=0))
+            )
         assert runs[0] is not None
         BatchWorker(client, id).execute(runs[0])
         assert results(client, id) == [not change]

@@ -21,7 +21,6 @@ from raycons.features.jobs.maps.failures import retry_failures
 from raycons.features.jobs.maps.handle import AsyncJob, ResultOptions
 from raycons.features.jobs.maps.progress import progress_of
 from raycons.features.jobs.maps.running.scheduler import BatchScheduler
-from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.records import BatchRecords, inline_value
 from raycons.features.jobs.maps.storage.selection import UnitSelection, encode
 from raycons.features.jobs.maps.storage.spec import BatchSpec
@@ -80,8 +79,8 @@ def test_a_summary_that_is_old_or_of_other_units_changes_no_count() -> None:
         assert await counts((1, 30_999)) == (30_001, 29)
         assert await counts((0, 25_000)) == (25_000, 25)
         for change in ({"retried": 9}, {"retried": 0, "redone": 9}):
-            await BatchCatalog(client).update(
-                records.id, lambda spec, change=change: msgspec.structs.replace(spec, **change)
+            await BatchRecords(client, records.id).update_spec(
+                lambda spec, change=change: msgspec.structs.replace(spec, **change)
             )
             await set_page(records, 0, DoneBitmap(FULL - 1))
             assert await counts((0, 31_000)) == (30_001, 29)
@@ -105,7 +104,7 @@ def test_a_scheduler_sums_its_pages_also_after_a_retry(monkeypatch: pytest.Monke
             assert (await summing.count_results(records, selection)).summary.failed == 1
             (error,) = await first_errors(records, selection, 10)
             assert error.number == 1500
-            assert await retry_failures(BatchCatalog(client), records, selection) == 1
+            assert await retry_failures(records, selection) == 1
             scheduler.update((await records.read_spec())[1])
         task.cancel()
 

@@ -17,7 +17,6 @@ from raycons.features.jobs.maps.handle import AsyncJob, ResultOptions
 from raycons.features.jobs.maps.provenance import CodeVersion, _VersionRecord
 from raycons.features.jobs.maps.running import timelines
 from raycons.features.jobs.maps.starting import BatchStarter
-from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.keys import DATA
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.selection import UnitSelection
@@ -61,7 +60,7 @@ def read(client: BlockingClient, id: str, ask: Callable[[UnitReader], Awaitable[
 
 def retry(client: BlockingClient, id: str, total: int) -> None:
     selection = UnitSelection([(0, total)])
-    client.run(lambda it: retry_failures(BatchCatalog(it), BatchRecords(it, id), selection))
+    client.run(lambda it: retry_failures(BatchRecords(it, id), selection))
 
 
 def test_a_unit_has_its_state_host_and_attempts_also_after_a_retry(client: BlockingClient) -> None:

@@ -21,7 +21,6 @@ from raycons.features.jobs.maps.core.bitmaps import range_bitmap
 from raycons.features.jobs.maps.core.planner import Run
 from raycons.features.jobs.maps.running.worker import BatchWorker
 from raycons.features.jobs.maps.running_units import running_units
-from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.outcomes import describe_failure
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.selection import UnitSelection
@@ -79,8 +78,8 @@ def test_a_function_gets_lists_although_an_earlier_release_has_dropped_the_size(
 ) -> None:
     id = create_batch(client, "a", doubled, range(2), batch_size=8)
     client.run(
-        lambda it: BatchCatalog(it).update(
-            id, lambda now: msgspec.structs.replace(now, batch_size=0)
+        lambda it: BatchRecords(it, id).update_spec(
+            lambda now: msgspec.structs.replace(now, batch_size=0)
         )
     )
     run_all(client, id, 2)

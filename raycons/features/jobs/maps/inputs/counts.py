@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from raycons.features.jobs.maps.inputs.matching import InputMatcher
 from raycons.features.jobs.maps.storage.records import BatchRecords
-from raycons.features.jobs.maps.storage.selection import UnitSelection, encode
+from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.util.formatting import printable
 
 
@@ -25,8 +25,7 @@ class InputCounts(NamedTuple):
 
 async def count_inputs(records: BatchRecords, matcher: InputMatcher) -> InputCounts:
     """Count after the last input. New ones count as new even if their units have ended since."""
-    selection = UnitSelection.decode(encode(matcher.units))
-    stored = UnitSelection(matcher.stored)
+    selection, stored = matcher.selection(), UnitSelection(matcher.stored)
     known, pages = selection.without(stored.pages), await records.results.pages()
     results = [pages[page].within(units) for page, units in known.items() if page in pages]
     recorded = sum(each.recorded.bit_count() for each in results)

@@ -24,7 +24,7 @@ from raycons.features.jobs.maps.inputs.digests import (
     normalize_key,
     split_digests,
 )
-from raycons.features.jobs.maps.storage.key_lists import MAX_RECORDS, encode_keys
+from raycons.features.jobs.maps.storage.encoding import MAX_RECORDS, encode_keys
 from raycons.features.jobs.maps.storage.records import BatchRecords, inline_value
 from raycons.features.jobs.maps.storage.selection import encode_first
 from raycons.runtime.client.calling_thread import in_calling_thread

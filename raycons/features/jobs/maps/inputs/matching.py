@@ -15,9 +15,10 @@ from raycons.features.jobs.maps.inputs.digests import (
     split_digests,
 )
 from raycons.features.jobs.maps.inputs.equality import first_difference, is_same
+from raycons.features.jobs.maps.storage.encoding import MAX_RECORDS, encode_keys
 from raycons.features.jobs.maps.storage.input_records import KeysAdded
-from raycons.features.jobs.maps.storage.key_lists import MAX_RECORDS, encode_keys
 from raycons.features.jobs.maps.storage.records import BatchRecords
+from raycons.features.jobs.maps.storage.selection import UnitSelection, encode, encode_first
 from raycons.features.jobs.maps.storage.spec import BatchSpec, refusal
 from raycons.runtime.client.calling_thread import in_calling_thread
 from raycons.runtime.serialization.bytecode import with_python_version
@@ -90,6 +91,11 @@ class InputMatcher:
     def total(self) -> int:
         """The number of stored units, as far as it has seen them."""
         return self._input_digests.total
+
+    def selection(self) -> UnitSelection:
+        """The units of the inputs so far, after `end`."""
+        stored = encode(self.units) if self._is_keyed else encode_first(len(self.units))
+        return UnitSelection.decode(stored)
 
     def follow(self, spec: BatchSpec) -> None:
         """The batch has this spec now."""

@@ -21,14 +21,12 @@ from raycons.features.jobs.maps.core.retries import RetryTracker
 from raycons.features.jobs.maps.failures import release_units
 from raycons.features.jobs.maps.pauses import pause, too_many_failures
 from raycons.features.jobs.maps.progress import RateMeter
-from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.row_records import Ending, RowTotals, UnitRows
 from raycons.features.jobs.maps.storage.run_records import RunLimit
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.jobs.maps.storage.spec import BatchSpec, RowCounts
 from raycons.runtime.client.retrying import retry_until_served
-from raycons.runtime.client.shell import AsyncClient
 
 EVERY_S = 0.5  # between two sums
 # Without `max_failed`, a batch pauses if so many calls have failed, and no row has succeeded in any
@@ -55,7 +53,7 @@ class RowSums:
 
     def take(self, unit: int, rows: UnitRows, now: float) -> None:
         """A unit has these rows now."""
-        if not self._selection.units_in(unit // PAGE) >> unit % PAGE & 1:
+        if unit not in self._selection:
             return
         if rows.tried_in != self._tries and self._missing.get(unit // PAGE, 0) >> unit % PAGE & 1:
             rows = replace(rows, failed=0, is_last=False)  # its next report has those that stay
@@ -116,8 +114,8 @@ class RowSums:
 class RowScheduler:
     """Looks after the rows and the last step of one batch."""
 
-    def __init__(self, client: AsyncClient, records: BatchRecords) -> None:
-        self._client, self._records = client, records
+    def __init__(self, records: BatchRecords) -> None:
+        self._records = records
         self._busy_since: dict[int, float] = {}  # when the oldest call of each unit has begun
         self._limit: RunLimit | None = None  # the stored one; None: unknown
 
@@ -186,7 +184,7 @@ class RowScheduler:
                 if totals != stored:
                     await records.rows.put_totals(spec, stored := totals)
                 if reason:
-                    await pause(self._client, records.id, spec, reason)
+                    await pause(records, spec, reason)
                 await asyncio.sleep(EVERY_S)
             following.result()
         finally:
@@ -200,12 +198,10 @@ class RowScheduler:
         except JobDeleted:
             raise
         except BadArgument as error:  # no further try would mend it
-            await retry_until_served(partial(pause, self._client, records.id, spec, str(error)))
+            await retry_until_served(partial(pause, records, spec, str(error)))
             return
         if again:
-            await retry_until_served(
-                partial(release_units, BatchCatalog(self._client), records, again)
-            )
+            await retry_until_served(partial(release_units, records, again))
         else:
             totals = RowTotals(RowCounts(done, failed, done + failed), has_ended=True)
             await retry_until_served(partial(records.rows.put_totals, spec, totals))

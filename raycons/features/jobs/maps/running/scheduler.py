@@ -37,7 +37,6 @@ from raycons.features.jobs.maps.running.rows import RowScheduler
 from raycons.features.jobs.maps.running.timelines import TimelineRecorder
 from raycons.features.jobs.maps.running.worker import InitFailed
 from raycons.features.jobs.maps.running_units import straggler_age_s
-from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.plans import StoredPlans
 from raycons.features.jobs.maps.storage.records import BatchRecords, Throughput
 from raycons.features.jobs.maps.storage.run_records import RunLimit
@@ -67,14 +66,13 @@ class BatchScheduler:
     ) -> None:
         """`job` is the Ray job of the coordinator."""
         self.blocked_reason = ""  # why no unit can run now
-        self._client = client
         self._records = BatchRecords(client, id)
         self._spec = spec
         self._executor = executor
         self._plans = StoredPlans(self._records, job)
         self._summarizer = Summarizer(self._records)
         self._timeline = TimelineRecorder(self._records)
-        self._rows = RowScheduler(client, self._records)
+        self._rows = RowScheduler(self._records)
         self._planner: TriagePlanner | None = None  # while there is work
         self._interrupted: TriagePlanner | None = None  # by a pause or a cancel, and not yet stored
         self._has_planned = False  # then the stored runs are this scheduler's, which it has ended
@@ -160,7 +158,7 @@ class BatchScheduler:
         )  # its program may have died in it
         if spec.retried:
             await retry_until_served(partial(clear_failures, records, spec.retried))
-        await retry_until_served(partial(finish_retry, BatchCatalog(self._client), records))
+        await retry_until_served(partial(finish_retry, records))
         selection = await retry_until_served(partial(records.scheduled, spec))
         self.blocked_reason = ""
         self._selection = selection
@@ -356,7 +354,7 @@ class BatchScheduler:
         self._failed[page] = (failed & self._selection.pages.get(page, 0)).bit_count()
 
     async def _pause(self, spec: BatchSpec, reason: str) -> None:
-        await retry_until_served(partial(pause, self._client, self._records.id, spec, reason))
+        await retry_until_served(partial(pause, self._records, spec, reason))
         while self._is_current(spec):
             await self._next_event(None)
 
@@ -417,7 +415,7 @@ class BatchScheduler:
         if self._failed_inits >= INIT_TRIES:
             reason = f"{error}. Fix it and call map again"
             with suppress(RayconsError):  # the next failure tries again
-                await pause(self._client, self._records.id, spec, reason, error.args[1])
+                await pause(self._records, spec, reason, error.args[1])
 
     async def _wait_before_retry(self, error: Exception) -> None:
         """Wait for a while, or for another spec, because the work could not begin."""

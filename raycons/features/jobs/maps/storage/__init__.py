@@ -11,8 +11,7 @@ origin_records       where and when each result was computed
 run_records          the plans and statuses of runs
 checkpoint_records   the units' checkpoints
 row_records          the row counts and the completion of `map_batches`
-key_lists            the stored form of the inputs' keys
-encoding             the stored form of inputs and results
+encoding             the stored form of lists of inputs, keys and results
 outcomes             what a unit returned or raised, as bytes
 indexing             assigns failures to error groups, including those stored by earlier releases
 selection            the units that a list of inputs selects

@@ -8,7 +8,6 @@ raycons/batches/drafts/ID     a program stores the first inputs; ends with the p
 """
 
 import secrets
-from collections.abc import Callable
 from contextlib import suppress
 
 import msgspec
@@ -68,21 +67,6 @@ class BatchCatalog:
         """The specs of all batches, by identity."""
         found = await self._kv.range(prefix=MADE)
         return {entry.key.removeprefix(MADE).decode(): _decode_spec(entry.value) for entry in found}
-
-    async def replace(self, id: str, revision: int, spec: BatchSpec) -> bool:
-        """Store a spec; returns False if `revision` has not stored the present one."""
-        kv, key = self._kv, MADE + id.encode()
-        txn = kv.txn().when(kv.key(key).mod_revision == revision)
-        txn.then(kv.op.put(key, msgspec.msgpack.encode(spec)))
-        return (await txn.commit()).succeeded
-
-    async def update(self, id: str, change: Callable[[BatchSpec], BatchSpec]) -> BatchSpec:
-        """Replace the spec of a batch by `change(spec)`; raises JobDeleted."""
-        while True:
-            revision, before = await BatchRecords(self._client, id).read_spec()
-            changed = change(before)
-            if changed == before or await self.replace(id, revision, changed):
-                return changed
 
     async def delete(self, name: str, id: str) -> bool:
         """Delete the batch with this name and identity; returns whether it existed.

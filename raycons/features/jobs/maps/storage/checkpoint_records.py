@@ -5,8 +5,7 @@ from collections.abc import AsyncIterator
 import msgspec
 
 from raycons.features.jobs.maps.core.checkpoint import Checkpoint
-from raycons.features.jobs.maps.storage.encoding import unit_of_key
-from raycons.features.jobs.maps.storage.keys import BatchKeys
+from raycons.features.jobs.maps.storage.keys import Records, unit_of_key
 from raycons.features.kv.transactions import Condition, Step
 
 CHECKPOINTS_PER_READ = 4  # each with up to 1 MB
@@ -14,11 +13,8 @@ CHECKPOINTS_PER_READ = 4  # each with up to 1 MB
 _decode = msgspec.msgpack.Decoder(Checkpoint).decode
 
 
-class CheckpointRecords:
+class CheckpointRecords(Records):
     """The checkpoints of one batch."""
-
-    def __init__(self, keys: BatchKeys) -> None:
-        self._keys, self._kv = keys, keys.kv
 
     async def units(self, first: int, end: int) -> set[int]:
         """The units from `first` to before `end` that have a checkpoint."""
@@ -41,13 +37,9 @@ class CheckpointRecords:
         self, unit: int, checkpoint: Checkpoint, revision: int, *conditions: Condition
     ) -> bool:
         """Store a checkpoint, if `revision` has stored the present one and the conditions hold."""
-        kv, key, owner = self._kv, self._key(unit), self._keys.owner
-        txn = kv.txn().when(kv.key(owner).version > 0, kv.key(key).mod_revision == revision)
-        txn.when(*conditions).then(kv.op.put(key, msgspec.msgpack.encode(checkpoint)))
-        done = await txn.otherwise(kv.op.get(owner)).commit()
-        if not done.succeeded and done.results[0] is None:
-            raise self._keys.deleted_error()
-        return done.succeeded
+        is_same = self._kv.key(self._key(unit)).mod_revision == revision
+        step = self._kv.op.put(self._key(unit), msgspec.msgpack.encode(checkpoint))
+        return (await self._keys.write_if([is_same, *conditions], [step])).succeeded
 
     async def delete(self, unit: int, condition: Condition) -> None:
         """Delete the checkpoint of a unit, if the condition holds."""

@@ -14,20 +14,16 @@ import msgspec
 
 from raycons.features.jobs.maps.core.bitmaps import bitmap_of, from_bytes, offsets_of, to_bytes
 from raycons.features.jobs.maps.core.error_index import PageErrors, overlaid
-from raycons.features.jobs.maps.storage.encoding import unit_of_key
-from raycons.features.jobs.maps.storage.keys import BatchKeys
+from raycons.features.jobs.maps.storage.keys import Records, unit_of_key
 from raycons.features.kv.transactions import Step
 
 MAX_LISTED = 40  # units; a larger set is shorter as a bitmap
 MAX_REQUESTS = 64  # the indexes of more pages are read as one range
+_RETRYING = b"retrying"
 
 
-class ErrorRecords:
+class ErrorRecords(Records):
     """The index of one batch."""
-
-    def __init__(self, keys: BatchKeys) -> None:
-        self._keys, self._kv = keys, keys.kv
-        self._retrying = keys.data + b"retrying"
 
     async def of_pages(self, pages: Collection[int]) -> dict[int, PageErrors]:
         """The indexes of these pages. They lack the failures that earlier releases have stored."""
@@ -45,33 +41,27 @@ class ErrorRecords:
 
     async def put(self, page: int, revision: int, errors: PageErrors) -> None:
         """Replace the index of a page, unless its done bitmap has changed since this revision."""
-        kv = self._kv
-        txn = kv.txn().when(
-            kv.key(self._keys.owner).version > 0,
-            kv.key(self._keys.unit_key("pages", page)).mod_revision == revision,
-        )
-        await txn.then(kv.op.put(self._key(page), _encode(errors))).commit()
+        is_same = self._kv.key(self._keys.unit_key("pages", page)).mod_revision == revision
+        await self._keys.write_if([is_same], [self._kv.op.put(self._key(page), _encode(errors))])
 
     def _key(self, page: int) -> bytes:
         return self._keys.unit_key("errors", page)
 
     async def begin_retry(self, packed: bytes) -> bool:
-        """Store the units of a `retry`; False: another one has not ended, or the batch is gone."""
-        kv = self._kv
-        txn = kv.txn().when(kv.key(self._keys.owner).version > 0)
-        txn.when(kv.key(self._retrying).version == 0)
-        return (await txn.then(kv.op.put(self._retrying, packed)).commit()).succeeded
+        """Store the units of a `retry`; False: another one has not ended."""
+        kv, key = self._kv, self._keys.data + _RETRYING
+        done = await self._keys.write_if([kv.key(key).version == 0], [kv.op.put(key, packed)])
+        return done.succeeded
 
     async def retrying(self) -> tuple[int, bytes] | None:
         """What `begin_retry` has stored, after its revision; None: each `retry` has ended."""
-        entry = await self._kv.get_entry(self._retrying)
+        entry = await self._kv.get_entry(self._keys.data + _RETRYING)
         return None if entry is None else (entry.mod_revision, entry.value or b"")
 
     async def end_retry(self, revision: int) -> None:
         """The `retry` of this revision has ended."""
-        kv = self._kv
-        txn = kv.txn().when(kv.key(self._retrying).mod_revision == revision)
-        await txn.then(kv.op.delete(self._retrying)).commit()
+        kv, key = self._kv, self._keys.data + _RETRYING
+        await kv.txn().when(kv.key(key).mod_revision == revision).then(kv.op.delete(key)).commit()
 
 
 def _encode(errors: PageErrors) -> bytes:

@@ -5,13 +5,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from raycons.features.jobs.maps.storage.encoding import (
-    decode_inputs,
-    encode_list,
-    unit_of_key,
-)
-from raycons.features.jobs.maps.storage.key_lists import decode_keys
-from raycons.features.jobs.maps.storage.keys import BatchKeys
+from raycons.features.jobs.maps.storage.encoding import decode_keys, decode_list, encode_list
+from raycons.features.jobs.maps.storage.keys import Records, unit_of_key
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.kv.entries import Entry
 
@@ -30,11 +25,8 @@ class Content(NamedTuple):
     path: bytes  # of its first file
 
 
-class InputRecords:
+class InputRecords(Records):
     """The inputs of one batch."""
-
-    def __init__(self, keys: BatchKeys) -> None:
-        self._keys, self._kv = keys, keys.kv
 
     async def add(
         self, first: int, inputs: Sequence[bytes], digests: bytes, keys: bytes | None = None
@@ -46,34 +38,25 @@ class InputRecords:
         Returns False if another program has stored inputs there. So units are numbered without
         gaps, and a program that adds one has seen all before it. Raises KeysAdded.
         """
-        kv, key = self._kv, self._keys.unit_key("in", first)
-        txn = kv.txn().when(kv.key(self._keys.owner).version > 0, kv.key(key).version == 0)
-        if keys is None:
-            txn.when(kv.key(self._keys.data + b"keyed").version == 0)
-        else:
-            txn.then(kv.op.put(self._keys.unit_key("keys", first), keys))
-        txn.then(
+        kv, key, keyed = self._kv, self._keys.unit_key("in", first), self._keys.data + b"keyed"
+        conditions = [kv.key(key).version == 0]
+        steps = [
             kv.op.put(key, encode_list(inputs)),
             kv.op.put(self._keys.unit_key("marks", first), digests),
-        )
-        done = await txn.otherwise(
-            kv.op.get(self._keys.owner), kv.op.get(self._keys.data + b"keyed")
-        ).commit()
-        if done.succeeded:
-            return True
-        owner, keyed = done.results
-        if owner is None:
-            raise self._keys.deleted_error()
-        if keyed is not None and keys is None:
+        ]
+        if keys is None:
+            conditions.append(kv.key(keyed).version == 0)
+        else:
+            steps.append(kv.op.put(self._keys.unit_key("keys", first), keys))
+        done = await self._keys.write_if(conditions, steps, kv.op.get(keyed))
+        if not done.succeeded and keys is None and done.results[1] is not None:
             raise KeysAdded
-        return False
+        return done.succeeded
 
     async def begin_keys(self, spec: BatchSpec, described_at: int) -> bool:
         """Store a spec with keys, if `described_at` has stored the present one."""
-        kv = self._kv
-        txn = kv.txn().when(kv.key(self._keys.owner).mod_revision == described_at)
-        txn.then(kv.op.put(self._keys.owner, msgspec.msgpack.encode(spec)))
-        return (await txn.then(kv.op.put(self._keys.data + b"keyed", b"some")).commit()).succeeded
+        mark = self._kv.op.put(self._keys.data + b"keyed", b"some")
+        return await self._keys.replace_spec(spec, described_at, steps=[mark])
 
     async def lacks_keys(self) -> bool:
         """Whether `begin_keys` was called, and `end_keys` was not."""
@@ -119,7 +102,7 @@ class InputRecords:
         kv, left = self._kv, dict(inputs)
         while left:
             entry = await self._inputs_entry(min(left))
-            stored = dict(enumerate(decode_inputs(entry), unit_of_key(entry.key)))
+            stored = dict(enumerate(_decode_inputs(entry), unit_of_key(entry.key)))
             value = encode_list([left.get(unit, old) for unit, old in stored.items()])
             txn = kv.txn().when(kv.key(entry.key).mod_revision == entry.mod_revision)
             if (await txn.then(kv.op.put(entry.key, value)).commit()).succeeded:
@@ -134,19 +117,12 @@ class InputRecords:
     async def stored_with(self, unit: int) -> tuple[int, list[bytes]]:
         """The inputs that were stored together with that of `unit`, and the first one's unit."""
         entry = await self._inputs_entry(unit)
-        return unit_of_key(entry.key), decode_inputs(entry)
+        return unit_of_key(entry.key), _decode_inputs(entry)
 
     async def _inputs_entry(self, unit: int) -> Entry[bytes]:
-        found = await self._kv.range(
-            start=self._keys.unit_key("in", 0),
-            end=self._keys.unit_key("in", unit + 1),
-            limit=1,
-            descending=True,
-            counted=False,
-        )
-        if not found:
+        if (found := await self._keys.last_entry("in", 0, unit)) is None:
             raise self._keys.deleted_error()
-        return found[0]
+        return found
 
     async def between(self, first: int, end: int) -> list[bytes]:
         """The inputs of the units from `first` to before `end`, still packed."""
@@ -160,7 +136,11 @@ class InputRecords:
             ):
                 if unit_of_key(entry.key) != first + len(found):
                     break  # the batch was deleted meanwhile, and the history keeps none of its data
-                found += decode_inputs(entry)
+                found += _decode_inputs(entry)
         if len(found) < end - first:
             raise self._keys.deleted_error()
         return found[: end - first]
+
+
+def _decode_inputs(entry: Entry[bytes]) -> list[bytes]:
+    return decode_list(entry.value or b"", list[bytes])

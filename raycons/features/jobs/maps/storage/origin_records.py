@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 
 import msgspec
 
-from raycons.features.jobs.maps.storage.keys import BatchKeys
+from raycons.features.jobs.maps.storage.keys import Records
 from raycons.features.kv.transactions import Step
 
 PER_READ = 200
@@ -28,11 +28,8 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
         return any(first <= unit < end for first, end in self.spans)
 
 
-class OriginRecords:
+class OriginRecords(Records):
     """The origins of one batch's results."""
-
-    def __init__(self, keys: BatchKeys) -> None:
-        self._keys, self._kv = keys, keys.kv
 
     def addition(self, page: int, revision: int, origin: Origin) -> list[Step]:
         """The steps for the transaction that changes a page, which this revision has stored."""

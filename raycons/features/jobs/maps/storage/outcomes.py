@@ -3,9 +3,9 @@
 import io
 import pickle
 import traceback
-from typing import Any, NoReturn
 
 from raycons.errors import UnitFailed
+from raycons.features.jobs.maps.storage.encoding import PlainUnpickler
 from raycons.features.user_functions.failures import causes
 from raycons.runtime.serialization.pickles import dumps, loads
 from raycons.util.masking import masked, masked_pickle
@@ -57,11 +57,8 @@ def failure_text(data: bytes) -> tuple[str, str]:
     return words, text
 
 
-class _TextOnly(pickle.Unpickler):
-    def find_class(self, module: str, name: str, /) -> NoReturn:
-        raise pickle.UnpicklingError(
-            f"a stored failure must not refer to classes, but this one refers to {name}"
-        )
+class _TextOnly(PlainUnpickler):
+    refusal = "a stored failure must not refer to classes, but this one refers to"
 
 
 def describe_failure(error: BaseException) -> tuple[str, str]:
@@ -111,15 +108,10 @@ def type_and_message(error: BaseException) -> str:
 
 
 def unreadable_result(number: int, batch: str, error: Exception) -> UnitFailed:
-    """What stands for a result on which `decode_result` has raised this error."""
+    """What stands for a result on which `loads` has raised this error."""
     failure = UnitFailed(
         f"unit {number} of job {batch!r} has a result that this program cannot unpickle: "
         f"{type_and_message(error)}"
     )
     failure.__cause__ = error
     return failure
-
-
-def decode_result(data: bytes) -> Any:
-    """What the unit returned."""
-    return loads(data)

@@ -6,6 +6,7 @@
 import secrets
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -74,10 +75,6 @@ class BatchRecords:
 
     # --- values of any length ---------------------------------------------------------------------
 
-    def inline(self, value: bytes) -> bytes | None:
-        """What stands for a value in other records: itself; None: it is too long for them."""
-        return inline_value(value) if len(value) <= self.record_bytes else None
-
     async def put_large(self, value: bytes) -> bytes:
         """Store a value in parts; returns what stands for it in other records."""
         token = secrets.token_urlsafe(9)
@@ -94,7 +91,8 @@ class BatchRecords:
 
     async def pack(self, value: bytes) -> bytes:
         """What stands for a value of any length in other records."""
-        return self.inline(value) or await self.put_large(value)
+        is_short = len(value) <= self.record_bytes
+        return inline_value(value) if is_short else await self.put_large(value)
 
     async def pack_separately(self, value: bytes) -> bytes:
         """What stands for a value in the spec, which has to stay short."""
@@ -125,6 +123,18 @@ class BatchRecords:
         if entry is None:
             raise self._keys.deleted_error()
         return entry.mod_revision, msgspec.msgpack.decode(entry.value or b"", type=BatchSpec)
+
+    async def update_spec(self, change: Callable[[BatchSpec], BatchSpec]) -> BatchSpec:
+        """Replace the spec by `change(spec)`; raises JobDeleted."""
+        while True:
+            revision, before = await self.read_spec()
+            changed = change(before)
+            if changed == before or await self._keys.replace_spec(changed, revision):
+                return changed
+
+    async def set_in_spec(self, **fields: Any) -> None:
+        """Give these fields of the spec new values; raises JobDeleted."""
+        await self.update_spec(lambda now: msgspec.structs.replace(now, **fields))
 
     async def function(self) -> tuple[str, bytes]:
         """The present `BatchSpec.program`, and its function."""
@@ -215,60 +225,41 @@ class BatchRecords:
         await self._keys.write([self.code_update(code)])
 
     async def put_code(
-        self, code: bytes | None, revision: int, spec: BatchSpec | None, described_at: int
+        self, code: bytes | None, revision: int, spec: BatchSpec, described_at: int
     ) -> bool:
-        """Replace that record, the spec, or both; None leaves one as it is.
+        """Replace that record, unless `code` is None, and the spec.
 
         Returns False unless the present ones were stored by `revision` and `described_at`.
         """
-        kv = self._kv
-        txn = kv.txn().when(
-            self.has_code(revision), kv.key(self._keys.owner).mod_revision == described_at
-        )
-        if code is not None:
-            txn.then(self.code_update(code))
-        if spec is not None:
-            txn.then(kv.op.put(self._keys.owner, msgspec.msgpack.encode(spec)))
-        return (await txn.commit()).succeeded
+        steps = [] if code is None else [self.code_update(code)]
+        return await self._keys.replace_spec(spec, described_at, [self.has_code(revision)], steps)
 
     # --- speed and pauses -------------------------------------------------------------------------
 
     async def put_throughput(self, throughput: Throughput) -> None:
         """Store the throughput. Full disks accept only deletions, so none stands for them."""
         try:
-            await self._keys.write(
-                [self._kv.op.put(self._keys.data + b"pace", msgspec.msgpack.encode(throughput))]
-            )
+            await self._keys.store(b"pace", throughput)
         except NoRoom:
             await self._kv.delete(self._keys.data + b"pace")
 
     async def throughput(self) -> Throughput:
-        """The last stored throughput."""
-        found = await self._kv.get(self._keys.data + b"pace")
-        return FULL_DISKS if found is None else msgspec.msgpack.decode(found, type=Throughput)
+        return await self._keys.load(b"pace", Throughput) or FULL_DISKS
 
     async def put_timeline(self, timeline: Timeline) -> None:
-        """Store the timeline."""
-        value = msgspec.msgpack.encode(timeline)
-        await self._keys.write([self._kv.op.put(self._keys.data + b"timeline", value)])
+        await self._keys.store(b"timeline", timeline)
 
     async def timeline(self) -> Timeline:
-        """The last stored timeline, or an empty one."""
-        found = await self._kv.get(self._keys.data + b"timeline")
-        return Timeline() if found is None else msgspec.msgpack.decode(found, type=Timeline)
+        return await self._keys.load(b"timeline", Timeline) or Timeline()
 
     async def put_pause_failure(self, reason: str, failure: bytes) -> None:
         """Store the error for which the batch will be paused with this reason."""
-        value = msgspec.msgpack.encode((reason, await self.pack(failure)))
-        await self._keys.write([self._kv.op.put(self._keys.data + b"pause", value)])
+        await self._keys.store(b"pause", (reason, await self.pack(failure)))
 
     async def pause_failure(self, reason: str) -> bytes:
         """The error that was stored with this reason; b"": none."""
-        found = await self._kv.get(self._keys.data + b"pause")
-        if found is None:
-            return b""
-        stored, packed = msgspec.msgpack.decode(found, type=tuple[str, bytes])
-        return await self.unpack(packed) if stored == reason else b""
+        found = await self._keys.load(b"pause", tuple[str, bytes])
+        return await self.unpack(found[1]) if found and found[0] == reason else b""
 
 
 def inline_value(value: bytes) -> bytes:

@@ -4,23 +4,15 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterable
 from typing import NamedTuple
 
-import msgspec
-
 from raycons.errors import Compacted
 from raycons.features.jobs.maps.core.bitmaps import PAGE
 from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
-from raycons.features.jobs.maps.core.execution import ResultRecord, StoreResults
+from raycons.features.jobs.maps.core.execution import ResultRecord, StoreResults, UnitResult
 from raycons.features.jobs.maps.core.summary import PageSummary
-from raycons.features.jobs.maps.storage.encoding import (
-    decode_record,
-    decode_results,
-    encode_record,
-    unit_of_key,
-)
-from raycons.features.jobs.maps.storage.keys import BatchKeys
+from raycons.features.jobs.maps.storage.encoding import decode_list, encode_list
+from raycons.features.jobs.maps.storage.keys import BatchKeys, Records, unit_of_key
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.kv.entries import Entries, Entry
-from raycons.features.kv.handle import AsyncKv
 from raycons.features.kv.transactions import Condition, Step
 from raycons.features.kv.watch import AsyncWatch
 
@@ -35,11 +27,8 @@ class PageState(NamedTuple):
     bitmap: DoneBitmap
 
 
-class ResultRecords:
+class ResultRecords(Records):
     """The results of one batch."""
-
-    def __init__(self, keys: BatchKeys) -> None:
-        self._keys, self._kv = keys, keys.kv
 
     async def page(self, page: int) -> PageState:
         """Which units of a page have a result."""
@@ -61,13 +50,10 @@ class ResultRecords:
 
     async def summary(self) -> PageSummary:
         """The last stored summary, which may no longer hold."""
-        found = await self._kv.get(self._keys.data + b"summary")
-        return PageSummary() if found is None else msgspec.msgpack.decode(found, type=PageSummary)
+        return await self._keys.load(b"summary", PageSummary) or PageSummary()
 
     async def put_summary(self, summary: PageSummary) -> None:
-        """Replace the summary."""
-        value = msgspec.msgpack.encode(summary)
-        await self._keys.write([self._kv.op.put(self._keys.data + b"summary", value)])
+        await self._keys.store(b"summary", summary)
 
     async def missing(self, selection: UnitSelection) -> dict[int, int]:
         """The sets of the selected units without a result, by page."""
@@ -88,21 +74,15 @@ class ResultRecords:
         Returns whether it was and the conditions held, and the state now. Raises JobDeleted.
         """
         kv, key = self._kv, self._page_key(page)
-        txn = kv.txn().when(kv.key(self._keys.owner).version > 0, *conditions)
-        txn.when(kv.key(key).mod_revision == before.revision)
-        txn.then(kv.op.put(key, change.bitmap.encode()), *steps)
-        txn.then(
-            *(
-                kv.op.put(self._keys.unit_key("out", each.first), encode_record(each))
-                for each in change.records
-            )
-        )
-        done = await txn.otherwise(kv.op.get(self._keys.owner), kv.op.get(key)).commit()
+        steps = [kv.op.put(key, change.bitmap.encode()), *steps]
+        for first, results in change.records:
+            value = encode_list([(result.data, result.failed) for result in results])
+            steps.append(kv.op.put(self._keys.unit_key("out", first), value))
+        is_same = kv.key(key).mod_revision == before.revision
+        done = await self._keys.write_if([*conditions, is_same], steps, kv.op.get(key))
         if done.succeeded:
             return True, PageState(done.revision, change.bitmap)
-        owner, entry = done.results
-        if owner is None:
-            raise self._keys.deleted_error()
+        entry = done.results[1]
         assert isinstance(entry, Entry | None)
         return False, _state(entry)
 
@@ -128,20 +108,14 @@ class ResultRecords:
         for entry in await self._read_records(first, stop):
             if unit_of_key(entry.key) != first:
                 break  # the next one is not there yet
-            records.append(decode_record(entry))
+            records.append(_record(entry.key, entry.value))
             first += len(records[-1].results)
         return records
 
     async def record_with(self, unit: int) -> ResultRecord | None:
         """The record that has the result of a unit."""
-        found = await self._kv.range(
-            start=self._keys.unit_key("out", unit // PAGE * PAGE),
-            end=self._keys.unit_key("out", unit + 1),
-            limit=1,
-            descending=True,
-            counted=False,
-        )
-        record = decode_record(found[0]) if found else ResultRecord(0, [])
+        found = await self._keys.last_entry("out", unit // PAGE * PAGE, unit)
+        record = ResultRecord(0, []) if found is None else _record(found.key, found.value)
         return record if unit < record.first + len(record.results) else None
 
     async def records_of(self, page: int) -> AsyncIterator[tuple[int, ResultRecord]]:
@@ -150,7 +124,7 @@ class ResultRecords:
         while True:
             found = await self._read_records(first, self._keys.unit_key("out", (page + 1) * PAGE))
             for entry in found:
-                record = decode_record(entry)
+                record = _record(entry.key, entry.value)
                 yield entry.mod_revision, record
                 first = record.first + len(record.results)
             if len(found) < RECORDS_PER_BATCH:
@@ -183,14 +157,13 @@ class ResultRecords:
 
     async def clear(self, page: int, before: PageState, condition: Condition) -> bool:
         """Delete all results of a page; as `store`."""
-        start, end = (
-            self._keys.unit_key("out", page * PAGE),
-            self._keys.unit_key("out", (page + 1) * PAGE),
+        start, end = (self._keys.unit_key("out", each * PAGE) for each in (page, page + 1))
+        step, change = (
+            self._kv.op.delete_range(start=start, end=end),
+            StoreResults(DoneBitmap(), []),
         )
-        steps = [self._kv.op.delete_range(start=start, end=end)]
-        return (await self.store(page, before, StoreResults(DoneBitmap(), []), [condition], steps))[
-            0
-        ]
+        is_done, _ = await self.store(page, before, change, [condition], [step])
+        return is_done
 
     async def wait_for(self, unit: int) -> bool:
         """Wait until a unit has a result, or its page has others.
@@ -205,9 +178,7 @@ class ResultRecords:
 
     def feed(self) -> ResultFeed:
         """All records, in the order in which they were stored."""
-        return ResultFeed(
-            self._kv, self._keys.data + b"out/", RECORDS_PER_BATCH, self._keys.check_s
-        )
+        return ResultFeed(self._keys)
 
     def _page_key(self, page: int) -> bytes:
         return self._keys.unit_key("pages", page)
@@ -219,17 +190,17 @@ def _state(entry: Entry[bytes] | None) -> PageState:
     return PageState(entry.mod_revision, DoneBitmap.decode(entry.value or b""))
 
 
+def _record(key: bytes, value: bytes | None) -> ResultRecord:
+    return ResultRecord(unit_of_key(key), decode_list(value or b"", list[UnitResult]))
+
+
 class ResultFeed:
     """Follows the records of a batch. Each is returned at least once."""
 
-    def __init__(self, kv: AsyncKv[bytes], prefix: bytes, page: int, timeout_s: float) -> None:
-        """It fetches `page` records at once, and waits for a new one for `timeout_s`."""
-        self._kv = kv
-        self._prefix = prefix
-        self._page = page
-        self._timeout_s = timeout_s
+    def __init__(self, keys: BatchKeys) -> None:
+        self._kv, self._prefix, self._timeout_s = keys.kv, keys.data + b"out/", keys.check_s
         self._unread: deque[Entry[bytes]] = deque()
-        self._after: bytes | None = prefix  # the last key of those that were there at first
+        self._after: bytes | None = self._prefix  # the last key of those that were there at first
         self._revision = 0  # of the first look
         self._watch: AsyncWatch[bytes] | None = None
 
@@ -237,7 +208,8 @@ class ResultFeed:
         """The next record; None: some seconds have passed without one."""
         while True:
             if self._unread:
-                return decode_record(self._unread.popleft())
+                entry = self._unread.popleft()
+                return _record(entry.key, entry.value)
             if self._after is not None:
                 await self._read_existing(self._after)
                 continue
@@ -253,12 +225,11 @@ class ResultFeed:
                 self._after, self._revision, self._watch = self._prefix, 0, None
                 continue
             if change.value is not None:
-                return ResultRecord(unit_of_key(change.key), decode_results(change.value))
+                return _record(change.key, change.value)
 
     async def _read_existing(self, after: bytes) -> None:
-        found = await self._kv.range(
-            start=after + b"\0", end=self._prefix[:-1] + b"0", limit=self._page, counted=False
-        )
+        start, end = after + b"\0", self._prefix[:-1] + b"0"
+        found = await self._kv.range(start=start, end=end, limit=RECORDS_PER_BATCH, counted=False)
         self._revision = self._revision or found.revision
         self._unread.extend(found)
-        self._after = found[-1].key if len(found) == self._page else None
+        self._after = found[-1].key if len(found) == RECORDS_PER_BATCH else None

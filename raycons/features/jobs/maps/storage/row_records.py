@@ -3,14 +3,14 @@
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from itertools import batched
 from typing import NamedTuple
 
 import msgspec
 
 from raycons.errors import Compacted
 from raycons.features.jobs.maps.core.retries import RetryCounts
-from raycons.features.jobs.maps.storage.encoding import unit_of_key
-from raycons.features.jobs.maps.storage.keys import BatchKeys
+from raycons.features.jobs.maps.storage.keys import Records, unit_of_key
 from raycons.features.jobs.maps.storage.spec import BatchSpec, RowCounts
 from raycons.features.kv.transactions import Step
 
@@ -53,12 +53,14 @@ class _Stored(msgspec.Struct, frozen=True):
     last_step: bytes  # tells one start from another
     round: bytes  # see `BatchSpec`
 
+    def holds_under(self, spec: BatchSpec) -> bool:
+        return (
+            self.round == spec.round if self.totals.has_ended else self.last_step == spec.last_step
+        )
 
-class RowRecords:
+
+class RowRecords(Records):
     """The rows of one batch."""
-
-    def __init__(self, keys: BatchKeys) -> None:
-        self._keys, self._kv = keys, keys.kv
 
     async def put(self, unit: int, rows: UnitRows) -> None:
         """Store the counts of a unit."""
@@ -70,21 +72,20 @@ class RowRecords:
 
     async def put_initial(self, done: Mapping[int, int]) -> None:
         """Store the rows that units had done before this batch, unless they have counts."""
-        kv, keys, units = self._kv, self._keys, [*done]
+        kv, keys = self._kv, self._keys
 
         async def put(unit: int) -> None:
             is_new = kv.key(keys.unit_key("rows", unit)).version == 0
             step = self.addition(unit, UnitRows(done[unit], 0, False, b""))
             await kv.txn().when(kv.key(keys.owner).version > 0, is_new).then(step).commit()
 
-        for first in range(0, len(units), UNITS_AT_ONCE):
-            await asyncio.gather(*map(put, units[first : first + UNITS_AT_ONCE]))
+        for some in batched(done, UNITS_AT_ONCE, strict=False):
+            await asyncio.gather(*map(put, some))
 
     async def delete(self, units: Sequence[int]) -> None:
         """Delete the counts of these units."""
-        steps = [self._kv.op.delete(self._keys.unit_key("rows", unit)) for unit in units]
-        for first in range(0, len(steps), UNITS_AT_ONCE):
-            await self._keys.write(steps[first : first + UNITS_AT_ONCE])
+        for some in batched(units, UNITS_AT_ONCE, strict=False):
+            await self._keys.write(self._kv.op.delete(self._keys.unit_key("rows", n)) for n in some)
 
     async def all(self) -> tuple[int, dict[int, UnitRows]]:
         """The counts of all units, after the revision at which they were read."""
@@ -100,21 +101,16 @@ class RowRecords:
 
     async def put_totals(self, spec: BatchSpec, totals: RowTotals) -> None:
         """Store the sums. The end has a key of its own, which no late sum replaces."""
-        key = self._keys.data + (b"end" if totals.has_ended else b"totals")
-        value = msgspec.msgpack.encode(_Stored(totals, spec.last_step, spec.round))
-        await self._keys.write([self._kv.op.put(key, value)])
+        name = b"end" if totals.has_ended else b"totals"
+        await self._keys.store(name, _Stored(totals, spec.last_step, spec.round))
 
     async def totals(self, spec: BatchSpec) -> RowTotals:
         """The sums under this spec."""
         if not spec.last_step:
             return RowTotals(spec.rows, has_ended=True)
         for name in (b"end", b"totals"):
-            if (data := await self._kv.get(self._keys.data + name)) is not None:
-                totals, last_step, round = msgspec.structs.astuple(
-                    msgspec.msgpack.decode(data, type=_Stored)
-                )
-                if round == spec.round if totals.has_ended else last_step == spec.last_step:
-                    return totals  # type: ignore[no-any-return]
+            if (stored := await self._keys.load(name, _Stored)) and stored.holds_under(spec):
+                return stored.totals
         return RowTotals(spec.rows._replace(done=spec.rows.done + spec.kept_rows))
 
     async def awaits_last_step(self, spec: BatchSpec) -> bool:

@@ -7,10 +7,7 @@ import msgspec
 
 from raycons.errors import Compacted
 from raycons.features.jobs.maps.core.runs import RunStatus
-from raycons.features.jobs.maps.storage.encoding import (
-    unit_of_key,
-)
-from raycons.features.jobs.maps.storage.keys import BatchKeys
+from raycons.features.jobs.maps.storage.keys import Records, unit_of_key
 from raycons.features.kv.transactions import Step
 
 
@@ -21,11 +18,8 @@ class RunLimit(msgspec.Struct, frozen=True):
     draining: frozenset[str] = frozenset()  # the runs on these nodes start no more units
 
 
-class RunRecords:
+class RunRecords(Records):
     """The runs of one batch."""
-
-    def __init__(self, keys: BatchKeys) -> None:
-        self._keys, self._kv = keys, keys.kv
 
     async def begin_planning(self) -> int:
         """Write a key; returns the revision, which no other planner gets."""
@@ -37,9 +31,8 @@ class RunRecords:
         for page, plan in plans.items():
             key = self._keys.unit_key("plans", page)
             steps.append(op.delete(key) if plan is None else op.put(key, plan))
-        await self._keys.write(
-            [*steps, *(op.delete(self._keys.unit_key("runs", number)) for number in ended)]
-        )
+        steps += [op.delete(self._keys.unit_key("runs", number)) for number in ended]
+        await self._keys.write(steps)
 
     async def plans(self) -> dict[int, bytes]:
         """The stored plans, by page."""
@@ -59,20 +52,15 @@ class RunRecords:
         return (await self._kv.get(self._keys.data + b"ended") or b"").decode()
 
     async def put_limit(self, limit: RunLimit) -> None:
-        """Store the limit for all runs."""
-        value = msgspec.msgpack.encode(limit)
-        await self._keys.write([self._kv.op.put(self._keys.data + b"limit", value)])
+        await self._keys.store(b"limit", limit)
 
     async def limit(self) -> RunLimit:
-        """That of the last `put_limit`."""
-        data = await self._kv.get(self._keys.data + b"limit")
-        return msgspec.msgpack.decode(data, type=RunLimit) if data else RunLimit()
+        return await self._keys.load(b"limit", RunLimit) or RunLimit()
 
     async def put_status(self, number: int, status: RunStatus) -> None:
         """Store the status of the run with this number."""
-        await self._keys.write(
-            [self._kv.op.put(self._keys.unit_key("runs", number), msgspec.msgpack.encode(status))]
-        )
+        key = self._keys.unit_key("runs", number)
+        await self._keys.write([self._kv.op.put(key, msgspec.msgpack.encode(status))])
 
     async def status(self, number: int) -> tuple[int, RunStatus | None]:
         """The status of a run, after the revision that has stored it; 0: there is none."""
@@ -86,14 +74,13 @@ class RunRecords:
 
     async def follow_statuses(self, take: Callable[[int, int, RunStatus], None]) -> None:
         """Call `take` for each present and future status, after its run's number and revision."""
+        prefix = self._keys.data + b"runs/"
         while True:
-            found = await self._kv.range(prefix=self._keys.data + b"runs/")
+            found = await self._kv.range(prefix=prefix)
             for entry in found:
                 take(unit_of_key(entry.key), entry.mod_revision, _status(entry.value))
             with suppress(Compacted):
-                async for change in self._kv.watch(
-                    self._keys.data + b"runs/", after=found.revision
-                ):
+                async for change in self._kv.watch(prefix, after=found.revision):
                     if change.value is not None:
                         take(unit_of_key(change.key), change.revision, _status(change.value))
 

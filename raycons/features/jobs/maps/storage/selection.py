@@ -59,6 +59,9 @@ class UnitSelection:
             if first < begin + PAGE and end > begin
         )
 
+    def __contains__(self, unit: int) -> bool:
+        return bool(self.units_in(unit // PAGE) >> unit % PAGE & 1)
+
     @cached_property
     def units(self) -> array[int]:
         """The units, in the order of the inputs."""

@@ -16,9 +16,10 @@ from raycons.features.jobs.maps.core.bitmaps import PAGE
 from raycons.features.jobs.maps.core.execution import ResultRecord
 from raycons.features.jobs.maps.provenance import CodeVersion, Provenance
 from raycons.features.jobs.maps.results import retry_until_leader
-from raycons.features.jobs.maps.storage.outcomes import decode_result, type_and_message
+from raycons.features.jobs.maps.storage.outcomes import type_and_message
 from raycons.features.jobs.maps.storage.records import BatchRecords, inlined_value
 from raycons.features.jobs.maps.storage.selection import UnitSelection
+from raycons.runtime.serialization.pickles import loads
 from raycons.runtime.serialization.unreadable import decode_or_unreadable
 from raycons.util.masking import masked
 
@@ -55,7 +56,7 @@ class StoredRow(NamedTuple):
             error = masked(pickle.loads(self.outcome)[1])  # see `encode_failure`
         else:
             try:
-                result = decode_result(self.outcome)
+                result = loads(self.outcome)
             except Exception as cause:  # noqa: BLE001  a module is missing, or a user's class raises
                 error = UNREADABLE + type_and_message(cause)
         return Row(self.key, given, result, error, self.version or None)
