@@ -4,6 +4,7 @@ import asyncio
 import sys
 from collections.abc import Sequence
 from itertools import dropwhile
+from traceback import walk_stack
 from types import FrameType, TracebackType
 from typing import Any
 
@@ -38,11 +39,8 @@ def _package(frame: FrameType) -> str:
 
 def frames_of_thread(ident: int) -> Frames:
     """Where a thread is."""
-    frame, frames = sys._current_frames().get(ident), []
-    while frame is not None:
-        frames.append((frame, frame.f_lineno))
-        frame = frame.f_back
-    return frames[::-1]
+    frame = sys._current_frames().get(ident)
+    return [] if frame is None else [*walk_stack(frame)][::-1]
 
 
 def frames_of_task(task: asyncio.Task[Any]) -> Frames:

@@ -8,6 +8,7 @@ from raycons.features.jobs.maps.blocking import Job
 from raycons.features.jobs.maps.progress import Progress
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.runtime.client.blocking import inherit_docstrings
+from raycons.runtime.client.forwarding import forward
 from raycons.runtime.client.shell import AsyncClient
 from raycons.util.error_groups import ErrorGroup
 
@@ -49,24 +50,9 @@ class FileJob(Job[None]):
             lambda client: self._with(client).failed(limit, group=group, timeout=timeout)
         )
 
-    def error_groups(self, limit: int = 0, *, timeout: float | None = None) -> list[ErrorGroup]:
-        return self._client.run(
-            lambda client: self._with(client).error_groups(limit, timeout=timeout)
-        )
-
-    def retry(
-        self,
-        units: object = None,
-        *,
-        group: ErrorGroup | str | None = None,
-        timeout: float | None = None,
-    ) -> int:
-        return self._client.run(
-            lambda client: self._with(client).retry(units, group=group, timeout=timeout)
-        )
-
-    def purge(self) -> int:
-        return self._client.run(lambda client: self._with(client).purge())
+    error_groups = forward(AsyncFileJob.error_groups)
+    retry = forward(AsyncFileJob.retry)
+    purge = forward(AsyncFileJob.purge)
 
     def _with(self, client: AsyncClient) -> AsyncFileJob:
         if not isinstance(self._batch, AsyncFileJob) or self._batch._client is not client:

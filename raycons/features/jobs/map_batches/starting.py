@@ -54,8 +54,13 @@ from raycons.features.jobs.map_batches.output import map_in_threads, open_output
 from raycons.features.jobs.map_batches.running.last_step import LastStep, read_shards, unit_ends
 from raycons.features.jobs.map_batches.running.worker import ShardInput, WorkerOptions
 from raycons.features.jobs.maps.core.bitmaps import bitmaps_by_page
+from raycons.features.jobs.maps.exit_notice import print_notice
 from raycons.features.jobs.maps.failures import release_units, retry_failures
-from raycons.features.jobs.maps.opening import StartOptions, begin_storing_inputs
+from raycons.features.jobs.maps.opening import (
+    StartOptions,
+    begin_storing_inputs,
+    warn_of_other_code,
+)
 from raycons.features.jobs.maps.provenance import NAMED, CodeVersion
 from raycons.features.jobs.maps.running.ray_options import missing_resources, slots_for
 from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
@@ -214,20 +219,10 @@ async def _release_failures(records: BatchRecords, spec: BatchSpec, work: Work) 
 def report(prepared: Prepared) -> None:
     """Say what a repeated run has found, and warn the caller of `map_batches` of other code."""
     spec, _, work = prepared
-    if work.earlier and sys.stderr is not None:
-        with suppress(OSError, ValueError):  # a daemon has closed the stream
-            for line in _findings(spec, work):
-                sys.stderr.write(f"raycons: job {spec.name!r} {line}\n")
+    for line in _findings(spec, work) if work.earlier else ():
+        print_notice(f"raycons: job {spec.name!r} {line}")
     if work.stale:
-        caller = sys._getframe(2)
-        warnings.warn_explicit(  # see `warn_of_code_change`
-            f"{describe_other_code(spec.name, work.stale)}. They are kept. To recompute them, "
-            'pass if_changed="redo"',
-            RuntimeWarning,
-            caller.f_code.co_filename,
-            caller.f_lineno,
-            caller.f_globals.get("__name__", "<string>"),
-        )
+        warn_of_other_code(describe_other_code(spec.name, work.stale), depth=2)
 
 
 def _findings(spec: BatchSpec, work: Work) -> Iterator[str]:

@@ -17,7 +17,7 @@ tables/      the results with their inputs: pairs, a DataFrame, a file
 waiting      registers a waiting program, which sees output and keeps a non-detached batch alive
 exit_notice  prints a notice when a program exits before its batch has finished
 liveness     checks whether the missing results can still arrive
-pauses       pauses a batch that cannot continue, and reports the reason
+pauses       pauses a batch that cannot continue
 failures     lists failed units, and runs them again
 errors       groups and formats errors, for monitoring
 provenance   which version of the function computed which results

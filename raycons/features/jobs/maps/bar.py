@@ -9,7 +9,7 @@ import os
 import sys
 import time
 from contextlib import suppress
-from typing import Any, Protocol, Self, TextIO
+from typing import Any, Self, TextIO
 
 from raycons.features.jobs.maps.progress import Progress, format_duration
 from raycons.util.formatting import printable, shortened
@@ -21,10 +21,10 @@ BAR_CELLS = 20
 FILL_LINE = "\x1b[999C "
 
 
-class Display(Protocol):
-    """Where a bar appears."""
+class Display:
+    """Where a bar appears. This one shows nothing."""
 
-    every_s: float  # between two looks at the progress
+    every_s = 0.5  # between two looks at the progress
 
     def draw(self, name: str, progress: Progress) -> None:
         """Show this instead of what it showed before."""
@@ -46,16 +46,14 @@ class ProgressBar:
         self.due_at = None if screen is None else time.monotonic() + FIRST_S  # the next `show`
         self.was_shown = False
         self._name = printable(name)
-        self._screen = screen
+        self._screen = screen or Display()
 
     def __enter__(self) -> Self:
-        if self._screen is not None:
-            self._screen.unhide()
+        self._screen.unhide()
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._screen is not None:
-            self._screen.hide()
+        self._screen.hide()
 
     @property
     def is_due(self) -> bool:
@@ -64,16 +62,15 @@ class ProgressBar:
 
     def show(self, progress: Progress) -> None:
         """Show this progress."""
-        if self._screen is not None:
+        if self.due_at is not None:
             self._screen.draw(self._name, progress)
             self.due_at, self.was_shown = time.monotonic() + self._screen.every_s, True
 
     def end(self, progress: Progress) -> None:
         """Show this progress for good, and no other after it."""
-        if self._screen is not None:
-            self._screen.draw(self._name, progress)
-            self._screen.persist()
-        self._screen, self.due_at, self.was_shown = None, None, False
+        self._screen.draw(self._name, progress)
+        self._screen.persist()
+        self._screen, self.due_at, self.was_shown = Display(), None, False
 
 
 def find_display() -> Display | None:
@@ -87,13 +84,11 @@ def find_display() -> Display | None:
     return None
 
 
-class TerminalDisplay:
+class TerminalDisplay(Display):
     """One line, which is written again and again.
 
     `rich.live` would hide the cursor, which a program that is killed cannot undo.
     """
-
-    every_s = 0.5
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
@@ -139,10 +134,8 @@ class TerminalDisplay:
                 self._stream.flush()
 
 
-class NotebookDisplay:
-    """An output of the cell that waits."""
-
-    every_s = 0.5
+class NotebookDisplay(Display):
+    """An output of the cell that waits. Other output appears below it."""
 
     def __init__(self, handle: Any) -> None:
         self._handle = handle
@@ -155,13 +148,8 @@ class NotebookDisplay:
         self._show({"text/plain": f"{name}: {words}", "text/html": page}, raw=True)
         self._show = self._handle.update
 
-    def hide(self) -> None:
-        """Other output appears below it."""
 
-    unhide = persist = hide
-
-
-class LogDisplay:
+class LogDisplay(Display):
     """A line from time to time, for a file or a pipe."""
 
     every_s = 2.0
@@ -183,11 +171,6 @@ class LogDisplay:
         if news != self._last:
             print(f"{name}: {format_progress(progress)}", file=self._stream, flush=True)
         self._last = news
-
-    def hide(self) -> None:
-        """Its lines stay."""
-
-    unhide = persist = hide
 
 
 def _is_total_unknown(progress: Progress) -> bool:

@@ -25,7 +25,7 @@ from raycons.features.jobs.maps.opening import (
     StartOptions,
     begin_storing_inputs,
     has_batch,
-    warn_of_code_change,
+    warn_of_other_code,
 )
 from raycons.features.jobs.maps.polling import ProgressPoller
 from raycons.features.jobs.maps.progress import Progress
@@ -86,10 +86,10 @@ class Job[R](HasLength, NotPicklable):
         return None
 
     def __iter__(self) -> Iterator[R]:
-        return BlockingResults(self._client, self._wait(_results), self._id)
+        return BlockingResults(self._client, self._make(aiter), self._id)
 
     def items(self) -> Iterator[tuple[Any, R]]:
-        return BlockingResults(self._client, self._wait(_items), self._id)
+        return BlockingResults(self._client, self._make(AsyncJob._items), self._id)
 
     def to_pandas(self, *, wait: bool = True, timeout: float | None = None) -> Any:
         require_pandas()
@@ -119,7 +119,7 @@ class Job[R](HasLength, NotPicklable):
         """The wait of a table, with its bar in this thread; returns what is left of the time."""
         if wait is not True:
             return timeout_s
-        waiting = self._wait(lambda batch: _progress_poller(batch, timeout_s, is_incidental=True))
+        waiting = self._make(lambda batch: ProgressPoller(batch, timeout_s, is_incidental=True))
         with _noticed(self._id), waiting.bar:
             while waiting.show(self._client.run(lambda _: waiting.poll())):
                 pass
@@ -128,7 +128,7 @@ class Job[R](HasLength, NotPicklable):
     progress = forward(AsyncJob[R].progress)
 
     def watch(self, *, timeout: float | None = None) -> Progress:
-        watching = self._wait(lambda batch: _progress_poller(batch, timeout))
+        watching = self._make(lambda batch: ProgressPoller(batch, timeout))
         with _noticed(self._id), watching.bar as bar:
             while not (progress := self._client.run(lambda _: watching.poll())).finished:
                 bar.show(progress)
@@ -146,6 +146,14 @@ class Job[R](HasLength, NotPicklable):
 
     def _wait[T](self, call: Callable[[AsyncJob[R]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(self._with(client)))
+
+    def _make[T](self, make: Callable[[AsyncJob[R]], T]) -> T:
+        """Make an object on the client's event loop."""
+
+        async def on_loop(batch: AsyncJob[R]) -> T:
+            return make(batch)
+
+        return self._wait(on_loop)
 
     def _with(self, client: AsyncClient) -> AsyncJob[R]:
         if self._batch is None or self._batch._client is not client:  # as after a fork
@@ -166,24 +174,10 @@ def _noticed(id: str) -> Iterator[None]:
         raise
 
 
-async def _results[R](batch: AsyncJob[R]) -> Results[R]:
-    return aiter(batch)
-
-
-async def _items(batch: AsyncJob[Any]) -> Results[Any]:
-    return batch._items()
-
-
-async def _progress_poller(
-    batch: AsyncJob[Any], timeout_s: float | None, *, is_incidental: bool = False
-) -> ProgressPoller:
-    return ProgressPoller(batch, timeout_s, is_incidental=is_incidental)
-
-
 class BlockingResults[R](Iterator[R]):
     """See `Results`. The caller's thread draws the bar: notebooks assign output by its thread."""
 
-    def __init__(self, client: BlockingClient, results: Results[R], id: str = "") -> None:
+    def __init__(self, client: BlockingClient, results: Results[R], id: str) -> None:
         self._client = client
         self._id = id
         self._results = results
@@ -230,5 +224,6 @@ def start_batch(
         raise
     finally:
         client.run(lambda _: starting.close())
-    warn_of_code_change(starting, wanted.name)
+    if any(starting.stale):
+        warn_of_other_code(starting.stale.describe(wanted.name), depth=2)
     return found

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable
-from itertools import groupby, islice
+from itertools import batched, groupby, islice
 from typing import NamedTuple
 
 from raycons.errors import BadArgument
@@ -85,8 +85,8 @@ async def first_errors(
     positions = await _first_failed(records, selection, limit, group, start)
     by_page = [[*each] for _, each in groupby(sorted(positions), lambda unit: unit // PAGE)]
     found = []
-    for at in range(0, len(by_page), AT_ONCE):
-        reads = (_errors_of(records, positions, each) for each in by_page[at : at + AT_ONCE])
+    for pages in batched(by_page, AT_ONCE, strict=False):
+        reads = (_errors_of(records, positions, each) for each in pages)
         found += [error for errors in await asyncio.gather(*reads) for error in errors]
     return sorted(found)
 

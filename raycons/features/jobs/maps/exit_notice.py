@@ -84,7 +84,7 @@ def set_interrupted(id: str, *, is_interrupted: bool) -> None:
 def print_at_prompt(id: str) -> None:
     """Ctrl-C has ended a wait. Print the line now in a notebook or at a prompt, which go on."""
     if (hasattr(sys, "ps1") or "ipykernel" in sys.modules) and (started := _started.get(id)):
-        _print(started.line)
+        print_notice(started.line)
 
 
 def _at_exit() -> None:
@@ -114,7 +114,7 @@ def _print_all() -> None:
             with suppress(RayconsError, TimeoutError):
                 is_unfinished = result.result(max(deadline - time.monotonic(), 0.0))
         if is_unfinished:
-            _print(started.line)
+            print_notice(started.line)
 
 
 def _submit[T](
@@ -134,7 +134,9 @@ async def _is_unfinished(records: BatchRecords) -> bool:
         return False
 
 
-def _print(line: str) -> None:
-    with suppress(OSError, ValueError):  # the stream was closed
-        sys.stderr.write(line + "\n")
-        sys.stderr.flush()
+def print_notice(line: str) -> None:
+    """Write a line to standard error, unless a daemon has removed or closed that stream."""
+    with suppress(OSError, ValueError):
+        if sys.stderr is not None:
+            sys.stderr.write(line + "\n")
+            sys.stderr.flush()

@@ -10,8 +10,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -49,7 +52,13 @@ from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.jobs.maps.tables.items import Items
-from raycons.features.jobs.maps.tables.methods import TableMethods, check_has_results
+from raycons.features.jobs.maps.tables.methods import (
+    HasLength,
+    check_has_results,
+    export_file,
+    parquet_file,
+    require_pandas,
+)
 from raycons.features.jobs.maps.waiting import Waiter
 from raycons.runtime.client.calling_thread import in_calling_thread
 from raycons.runtime.client.not_picklable import NotPicklable
@@ -64,8 +73,8 @@ from raycons.util.error_groups import ErrorGroup
 from raycons.util.formatting import DISPLAY_S, html_table
 
 if TYPE_CHECKING:
-    from raycons.features.jobs.maps.tables.building import Source
-
+    from raycons.features.jobs.maps.tables.building import Counts, Request, Source
+    from raycons.features.jobs.maps.tables.destinations import Destination
 
 SEND_INSTEAD = "the cluster and the job's name, and call cluster.job(name) there"
 
@@ -95,7 +104,7 @@ class FailedUnit(NamedTuple):
     error: BaseException
 
 
-class AsyncJob[R](TableMethods, NotPicklable):
+class AsyncJob[R](HasLength, NotPicklable):
     """A parallel map that keeps running after its program exits.
 
     `cluster.map` and `cluster.job` return it. Iterate over it to get the results. Iteration raises
@@ -163,6 +172,69 @@ class AsyncJob[R](TableMethods, NotPicklable):
         bar = ProgressBar(self.name, find_display() if has_bar else None)
         reading.on_spec = self._waiter.follow
         return kind(reading, self._records, errors, bar, self.progress, timeout_s, self._waiter)
+
+    async def to_pandas(self, *, wait: bool = True, timeout: float | None = None) -> Any:
+        """Return a DataFrame with one row per input, in input order, including failed inputs.
+
+        The columns are `key`, `input`, `result`, `error` and `version`. Inputs and results that are
+        dicts, dataclasses, named tuples or pydantic models are expanded into one column per field.
+
+        Args:
+            wait: whether to wait for the job to finish. If False, the table contains only the
+                finished units, indexed by their positions in the inputs.
+            timeout: the seconds allowed for waiting and reading the results, or None for no limit.
+
+        Raises:
+            JobCancelled, JobPaused: the job has stopped. Use `wait=False` for partial results.
+            TimeoutError: the timeout expired. The job is not cancelled.
+        """
+        from raycons.features.jobs.maps.tables.building import to_frame
+
+        request = self._request(wait, timeout)
+        require_pandas()
+        return await to_frame(request)
+
+    async def export(
+        self, path: str | os.PathLike[str], *, wait: bool = True, timeout: float | None = None
+    ) -> str:
+        """Write the table from `to_pandas` to one file, and return its absolute path or URL.
+
+        Rows are streamed in input order, so the table does not have to fit in memory. The file is
+        written atomically, and replaces any existing one.
+
+        Args:
+            path: a local path or a bucket URL that ends in `.parquet`, `.jsonl` or `.csv`.
+            wait: see `to_pandas`.
+            timeout: see `to_pandas`.
+
+        Raises:
+            BadArgument: the next run of the job would read the file as an input.
+            OutputUnreachable: the file cannot be written.
+        """
+        destination = export_file(path, self._spec)
+        await self._export(destination, wait, timeout)
+        return destination.url
+
+    async def write_parquet(
+        self, folder: str | os.PathLike[str], *, wait: bool = True, timeout: float | None = None
+    ) -> str:
+        """Write the table from `to_pandas` to `NAME.parquet`, and return the file's path or URL.
+
+        Only a few MB of rows are held in memory. The file is written atomically, and replaces any
+        earlier one from this job. A column with mixed types is converted to text.
+
+        Args:
+            folder: a local path, or a URL such as `s3://bucket/results`.
+            wait: see `to_pandas`.
+            timeout: see `to_pandas`.
+
+        Raises:
+            BadArgument: the next run of the job would read the file as an input.
+            OutputUnreachable: the file cannot be written.
+        """
+        destination = parquet_file(folder, self._spec)
+        await self._export(destination, wait, timeout)
+        return destination.url
 
     async def progress(self, *, timeout: float | None = None) -> Progress:
         """Return the numbers of done and failed units, the current rate and the time left.
@@ -319,6 +391,25 @@ class AsyncJob[R](TableMethods, NotPicklable):
         selection = await self._selection()
         return Source(self._records, self._spec, selection)
 
+    async def _first_rows(self) -> str:
+        from raycons.features.jobs.maps.tables.building import first_rows_as_html
+
+        with suppress(RayconsError, TimeoutError):
+            async with asyncio.timeout(DISPLAY_S):
+                return await first_rows_as_html(await self._source(wait=False))
+        return ""
+
+    async def _export(self, to: Destination, wait: bool, timeout_s: float | None) -> Counts:
+        from raycons.features.jobs.maps.tables.building import to_file
+
+        return await to_file(self._request(wait, timeout_s), to)
+
+    def _request(self, wait: bool, timeout_s: float | None) -> Request:
+        from raycons.features.jobs.maps.tables.building import Request
+
+        check_has_results(self._spec)
+        return Request.checked(partial(self._source, wait=wait), self._progress, wait, timeout_s)
+
     async def _read[T](
         self, read: Callable[..., Awaitable[T]], arguments: tuple[Any, ...], timeout_s: float | None
     ) -> T:
@@ -344,8 +435,8 @@ class AsyncJob[R](TableMethods, NotPicklable):
     async def _running(
         self, load: Callable[[bytes], Any] | None, limit: int | None
     ) -> list[RunningUnit]:
-        read = partial(running_units, self._records, await self._selection(), limit=limit)
-        found, decode = await read(skips_long=load is not None), load or decode_or_unreadable
+        selection, decode = await self._selection(), load or decode_or_unreadable
+        found = await running_units(self._records, selection, limit, skips_long=load is not None)
         return await in_calling_thread(list, (it._replace(input=decode(it.input)) for it in found))
 
     async def _retry(self, units: object = None, group: str | None = None) -> int:

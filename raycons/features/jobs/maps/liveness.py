@@ -3,9 +3,9 @@
 import logging
 from collections.abc import Awaitable, Callable
 
-from raycons.errors import JobCancelled
-from raycons.features.jobs.maps.pauses import paused_error
+from raycons.errors import JobCancelled, JobPaused
 from raycons.features.jobs.maps.progress import progress_of
+from raycons.features.jobs.maps.storage.outcomes import decode_failure
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.jobs.maps.storage.spec import BatchSpec, inputs_replaced_error
@@ -66,4 +66,6 @@ async def check_not_stopped(records: BatchRecords, spec: BatchSpec) -> None:
             f"job {spec.name!r} was cancelled: call retry() or rerun map() to resume"
         )
     if spec.paused:
-        raise await paused_error(records, spec)
+        failure = await records.pause_failure(spec.paused)
+        cause = decode_failure(failure) if failure else None
+        raise JobPaused(f"job {spec.name!r} is paused: {spec.paused}") from cause

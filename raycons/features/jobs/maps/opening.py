@@ -2,13 +2,7 @@
 
 import sys
 import warnings
-from collections.abc import (
-    AsyncIterable,
-    Callable,
-    Iterable,
-    Sequence,
-    Sized,
-)
+from collections.abc import AsyncIterable, Callable, Iterable, Sequence, Sized
 from collections.abc import Set as AbstractSet
 from typing import Any, NamedTuple, get_args
 
@@ -23,10 +17,7 @@ from raycons.features.jobs.maps.inputs.iterables import iterables_of
 from raycons.features.jobs.maps.inputs.limit import InputLimit
 from raycons.features.jobs.maps.progress import progress_of
 from raycons.features.jobs.maps.provenance import IfChanged
-from raycons.features.jobs.maps.running.coordinator import (
-    ensure_coordinator,
-    start_coordinator,
-)
+from raycons.features.jobs.maps.running.coordinator import ensure_coordinator, start_coordinator
 from raycons.features.jobs.maps.running.jobs import this_job
 from raycons.features.jobs.maps.starting import BatchStarter
 from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
@@ -95,19 +86,17 @@ def has_batch(inputs: object) -> bool:
     return any(isinstance(each, HasLength) for each in iterables_of(inputs))
 
 
-def warn_of_code_change(starting: BatchStarter, name: str) -> None:
-    """Say how many results are of other code, at the line that has called `map`."""
-    if any(starting.stale):
-        caller = sys._getframe(3)
-        # Without a registry: `warnings.warn` shows a text only once for each line of a process.
-        warnings.warn_explicit(
-            f"{starting.stale.describe(name)}. They are kept. To recompute them, pass "
-            'if_changed="redo"',
-            RuntimeWarning,
-            caller.f_code.co_filename,
-            caller.f_lineno,
-            caller.f_globals.get("__name__", "<string>"),
-        )
+def warn_of_other_code(description: str, depth: int) -> None:
+    """Warn that results of other code are kept, at the line so many frames above the caller."""
+    caller = sys._getframe(depth + 1)
+    # Without a registry: `warnings.warn` shows a text only once for each line of a process.
+    warnings.warn_explicit(
+        f'{description}. They are kept. To recompute them, pass if_changed="redo"',
+        RuntimeWarning,
+        caller.f_code.co_filename,
+        caller.f_lineno,
+        caller.f_globals.get("__name__", "<string>"),
+    )
 
 
 async def start_batch(
@@ -141,7 +130,8 @@ async def start_batch(
         print_counts(wanted.name, await starting.counts(), options.describe, bar=options.bar)
     finally:
         await starting.close()
-    warn_of_code_change(starting, wanted.name)
+    if any(starting.stale):
+        warn_of_other_code(starting.stale.describe(wanted.name), depth=2)
     return found
 
 

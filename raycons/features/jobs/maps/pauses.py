@@ -1,4 +1,4 @@
-"""Pauses a batch that cannot go on as it is, and gives waiting programs the reason.
+"""Pauses a batch that cannot go on as it is. `liveness` gives waiting programs the reason.
 
 The next `map` or `retry` ends the pause.
 """
@@ -7,9 +7,7 @@ from functools import partial
 
 import msgspec
 
-from raycons.errors import JobPaused
 from raycons.features.jobs.maps.errors import error_groups
-from raycons.features.jobs.maps.storage.outcomes import decode_failure
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.jobs.maps.storage.spec import BatchSpec
@@ -47,11 +45,3 @@ def too_many_failures(spec: BatchSpec, count: int, error: str) -> str:
         f"{spec.max_failed:,}: call failed() to see the errors, and retry() to resume"
         + (f". The most common error is {error}" if error else "")
     )
-
-
-async def paused_error(records: BatchRecords, spec: BatchSpec) -> JobPaused:
-    """The error for a program that waits for a paused batch."""
-    error = JobPaused(f"job {spec.name!r} is paused: {spec.paused}")
-    if failure := await records.pause_failure(spec.paused):
-        error.__cause__ = decode_failure(failure)
-    return error

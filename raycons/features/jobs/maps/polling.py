@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 from raycons.features.jobs.maps.bar import LogDisplay, ProgressBar, find_display
 from raycons.features.jobs.maps.liveness import LivenessCheck
 from raycons.features.jobs.maps.progress import Progress
-from raycons.features.jobs.maps.results import retry_until_leader, time_limit
+from raycons.features.jobs.maps.results import time_limit
+from raycons.runtime.client.retrying import retry_until_served
 from raycons.runtime.cluster.settings import check_seconds
 
 if TYPE_CHECKING:
@@ -47,8 +48,8 @@ class ProgressPoller:
                     self._batch._records, await self._batch._selection(), self._batch._waiter.follow
                 )
             else:
-                self._liveness.selection = await retry_until_leader(self._batch._selection)
-                await retry_until_leader(self._liveness.check)
+                self._liveness.selection = await retry_until_served(self._batch._selection)
+                await retry_until_served(self._liveness.check)
                 due_at = time.monotonic() + self._every_s
             progress = await self._progress_at(due_at)
         if progress.finished:
@@ -72,6 +73,6 @@ class ProgressPoller:
         """The progress at this time, or the end as soon as it has come."""
         while True:
             await asyncio.sleep(min(due_at - time.monotonic(), END_POLL_S))
-            progress = await retry_until_leader(self._batch.progress)
+            progress = await retry_until_served(self._batch.progress)
             if progress.finished or time.monotonic() >= due_at:
                 return progress

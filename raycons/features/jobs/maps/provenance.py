@@ -190,7 +190,7 @@ class Provenance:
     async def read(cls, records: BatchRecords) -> Provenance:
         """Finish a change, and read the record. Raises JobDeleted."""
         while True:
-            state = await _finished(records)
+            state = await finish_code_change(records)
             with suppress(JobDeleted):  # another change has just replaced the list
                 return cls(records, state, await _earlier_results(records, state))
 
@@ -318,7 +318,7 @@ class CodeVersionFence:
 
     async def function(self) -> tuple[str, bytes]:
         while True:
-            state = await _finished(self._records)
+            state = await finish_code_change(self._records)
             function = await self._records.function()
             if (await self._records.code_record())[0] == state.revision:
                 self._version, self._revision = state.record.present, state.revision
@@ -346,22 +346,17 @@ class CodeVersionFence:
         return [] if self._version is None else [self._records.has_code(self._revision)]
 
     async def _renew(self) -> None:
-        state = await _finished(self._records)
+        state = await finish_code_change(self._records)
         if self._version is not None and not self._version.matches(state.record.present):
             raise CodeChanged("the function has changed")
         self._revision = state.revision
 
 
-async def finish_code_change(records: BatchRecords) -> None:
+async def finish_code_change(records: BatchRecords) -> _VersionState:
     """Finish the change of a batch's function, if one has begun. Raises JobDeleted."""
-    await _finished(records)
-
-
-async def _finished(records: BatchRecords) -> _VersionState:
     while (state := await _read(records)).record.previous is not None:
-        with suppress(
-            JobDeleted, InputsReplaced
-        ):  # another process was faster; or `_read` raises it again
+        # Another process was faster; or `_read` raises it again.
+        with suppress(JobDeleted, InputsReplaced):
             await _finish(records, state, state.record.previous)
     return state
 

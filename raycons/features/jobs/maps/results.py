@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Literal
 
-from raycons.errors import JobDeleted, Overloaded, RayconsError, Unavailable, Unreachable
+from raycons.errors import JobDeleted, RayconsError
 from raycons.features.jobs.maps.bar import ProgressBar
 from raycons.features.jobs.maps.core.execution import UnitResult
 from raycons.features.jobs.maps.progress import Progress
@@ -22,10 +22,10 @@ from raycons.features.jobs.maps.storage.records import (
 )
 from raycons.features.jobs.maps.waiting import Waiter
 from raycons.runtime.client import long_waits
+from raycons.runtime.client.retrying import retry_until_served
 from raycons.runtime.serialization.arrays import RowLoader
 from raycons.runtime.serialization.pickles import loads
 
-RETRY_S = 0.5
 REASON_S = 0.5  # after a timeout, to ask why the job is blocked
 
 Errors = Literal["raise", "return"]
@@ -104,7 +104,7 @@ class Results[R](AsyncIterator[R]):
 
     async def progress(self) -> Progress:
         """The progress of the batch, as soon as the cluster answers."""
-        return await retry_until_leader(self._progress)
+        return await retry_until_served(self._progress)
 
     async def last_progress(self) -> Progress:
         """The progress after the last result."""
@@ -133,17 +133,17 @@ class Results[R](AsyncIterator[R]):
 
     async def _fetch(self) -> None:
         if not self._results:
-            self._results.extend(await retry_until_leader(self._reading.next))
+            self._results.extend(await retry_until_served(self._reading.next))
             if self._waiter is not None and self._reading.is_finished:
                 self._waiter.end()
                 self._waiter = None
         while self._results and not is_inlined(self._results[0][1].data):
             unit, result = self._results[0]
             try:
-                data = await retry_until_leader(partial(self._records.get_large, result.data))
+                data = await retry_until_served(partial(self._records.get_large, result.data))
                 self._results[0] = unit, UnitResult(inline_value(data), result.failed)
             except JobDeleted:  # the batch, or only this result: another program has it run again
-                present = await retry_until_leader(partial(self._reading.next_result_of, unit))
+                present = await retry_until_served(partial(self._reading.next_result_of, unit))
                 if present == result:
                     raise
                 self._results[0] = unit, present
@@ -181,14 +181,3 @@ async def time_limit(
         if reason:
             raise TimeoutError(f"the job is blocked, and {waiting}: {reason}") from None
         raise TimeoutError(f"the job keeps running, but {waiting}") from None
-
-
-async def retry_until_leader[T](call: Callable[[], Awaitable[T]]) -> T:
-    """Repeat `call` while the cluster has no leader: a reader waits for hours in any case."""
-    while True:
-        try:
-            return await call()
-        except Unreachable:
-            raise
-        except Unavailable, Overloaded:
-            await asyncio.sleep(RETRY_S)

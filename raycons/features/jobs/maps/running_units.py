@@ -1,7 +1,6 @@
 """Which units of a batch run now, from the statuses that their workers have stored."""
 
 import time
-from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raycons.features.jobs.maps.core.bitmaps import PAGE, from_bytes, offsets_of
@@ -40,14 +39,13 @@ def straggler_age_s(durations: Durations) -> float:
 async def running_units(
     records: BatchRecords,
     selection: UnitSelection,
-    load: Callable[[bytes], Any] = bytes,
     limit: int | None = None,
     *,
     skips_long: bool = False,
 ) -> list[RunningUnit]:
     """The oldest `limit` units that run, the oldest first.
 
-    `load` gets each pickled input; with `skips_long`, b"" for one that is stored in parts.
+    Their inputs are pickled. With `skips_long`, one that is stored in parts is b"".
     """
     statuses, throughput = await records.runs.statuses(), await records.throughput()
     _, spec = await records.read_spec()
@@ -77,7 +75,7 @@ async def running_units(
         found.append(
             RunningUnit(
                 selection.position(unit),
-                load(pickled),
+                pickled,
                 status.tries.get(unit % PAGE, 0) + 1,
                 age_s,
                 status.host,

@@ -454,9 +454,7 @@ class _Unit:
             model.saves += 1
             model._change(self._shard, saved=(self.run, blame))
 
-    def count(
-        self, done: int, failed: int, error: str, *calls: object, is_last: bool = False
-    ) -> None:
+    def count(self, rows: object) -> None:
         pass
 
     def fence(self) -> None:

@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 
 from raycons.errors import Unavailable, Unreachable
-from raycons.features.jobs.maps import results as batch_results
 from raycons.features.jobs.maps.bar import ProgressBar
 from raycons.features.jobs.maps.core.execution import UnitResult
 from raycons.features.jobs.maps.results import Results
 from raycons.features.jobs.maps.storage.records import inline_value
+from raycons.runtime.client import retrying
 from raycons.runtime.serialization.pickles import dumps
 
 
@@ -30,7 +30,7 @@ class Read:
 
 
 def test_results_go_on_after_a_time_without_a_leader(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(batch_results, "RETRY_S", 0.0)
+    monkeypatch.setattr(retrying, "RETRY_S", 0.0)
     records: Any = None
 
     async def read(reading: Any) -> list[int]:

@@ -102,7 +102,7 @@ def test_only_the_latest_run_of_a_selected_unit_passes_the_fence(change: str) ->
 def counts_its_rows(number: int) -> None:
     unit = RowUnit.current()
     assert unit.last_death() is None
-    unit.count(number, 0, is_last=True)
+    unit.count(UnitRows(number, 0, is_last=True))
 
 
 def test_the_last_counts_of_small_units_are_stored_with_their_results() -> None:

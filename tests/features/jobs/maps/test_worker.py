@@ -220,7 +220,8 @@ def test_while_a_unit_hangs_the_others_are_stored_and_it_is_visible(client: Bloc
         async with asyncio.timeout(DEADLINE_S):
             while not ((status := (await records.runs.status(1))[1]) and status.given_back):  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
-        return await running_units(records, UnitSelection([(0, 5)]), loads)
+        found = await running_units(records, UnitSelection([(0, 5)]))
+        return [each._replace(input=loads(each.input)) for each in found]
 
     with ThreadPoolExecutor(1) as threads:
         report = threads.submit(BatchWorker(client, id).execute, Run(1, 0, range_bitmap(0, 5), {}))

@@ -65,6 +65,12 @@ def decode_types(stored: bytes) -> Types:
     return {each.name: each for each in pa.ipc.read_schema(pa.py_buffer(stored))} if stored else {}
 
 
+def has_null(kind: pa.DataType) -> bool:
+    """Whether some part of this type is unknown, because only missing values were seen."""
+    inner = (kind.field(at).type for at in range(kind.num_fields))
+    return pa.types.is_null(kind) or any(map(has_null, inner))
+
+
 def given_types(column_types: Mapping[str, Any]) -> Types:
     """The argument `column_types`; raises BadArgument.
 

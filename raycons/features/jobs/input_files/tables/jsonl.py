@@ -14,7 +14,13 @@ import pyarrow.json as arrow_json
 
 from raycons.features.jobs.input_files.file import File
 from raycons.features.jobs.input_files.tables import json_arrays, json_values, records
-from raycons.features.jobs.input_files.tables.columns import Types, as_text, columns_to_read, misfit
+from raycons.features.jobs.input_files.tables.columns import (
+    Types,
+    as_text,
+    columns_to_read,
+    has_null,
+    misfit,
+)
 from raycons.features.jobs.input_files.tables.text import (
     CHUNK_BYTES,
     Block,
@@ -137,7 +143,7 @@ class JsonParser:
         self._of_all = ArrowParser(parsed, takes_others=takes_others, new_keys="error")
         self._has_floats = any("double" in str(each.type) for each in types.values())
         self._is_typed = not any(
-            json_values.is_json(each) or (each.type.num_fields and _has_null(each.type))
+            json_values.is_json(each) or (each.type.num_fields and has_null(each.type))
             for each in parsed.values()
         )
 
@@ -209,7 +215,7 @@ class ArrowParser:
         self._known = {
             name: each
             for name, each in types.items()
-            if new_keys == "error" or not _has_null(each.type)
+            if new_keys == "error" or not has_null(each.type)
         }
         self._new_keys = new_keys if takes_others or _may_grow(types) or not types else "ignore"
 
@@ -363,12 +369,7 @@ def _load(record: bytes) -> dict[str, Any]:
 
 
 def _may_grow(types: Types) -> bool:
-    return any(_has_null(each.type) or _has_keys(each.type) for each in types.values())
-
-
-def _has_null(kind: pa.DataType) -> bool:
-    inner = (kind.field(at).type for at in range(kind.num_fields))
-    return pa.types.is_null(kind) or any(map(_has_null, inner))
+    return any(has_null(each.type) or _has_keys(each.type) for each in types.values())
 
 
 def _has_keys(kind: pa.DataType) -> bool:

@@ -60,6 +60,7 @@ from raycons.features.jobs.map_batches.core.slots import MAX_DELAYED, OpenShard,
 from raycons.features.jobs.maps.core.blame import MIN_DEATHS
 from raycons.features.jobs.maps.core.retries import RetryCounts, common_errors
 from raycons.features.jobs.maps.core.streaks import Undecided
+from raycons.features.jobs.maps.storage.row_records import UnitRows
 from raycons.util.backoff import doubled
 from raycons.util.masking import masked
 
@@ -437,8 +438,11 @@ class ShardAttempt:
         now = self._count_at = self._calls.now()
         busy_s = now - min(self._running.values()) if self._running else None
         done = size((*self._done, *self._new_done))
-        failed, retried = len(self._failures), self._queue.retried
-        self._unit.count(done, failed, self._error, retried, busy_s, self._common_errors)
+        failed = len(self._failures)
+        self._report(UnitRows(done, failed, busy_s=busy_s, failures=self._common_errors))
+
+    def _report(self, rows: UnitRows) -> None:
+        self._unit.count(replace(rows, error=self._error, retried=self._queue.retried))
 
     # --- files ------------------------------------------------------------------------------------
 
@@ -534,7 +538,7 @@ class ShardAttempt:
             self._output.store.delete([each.name for each in self._pieces if "/" in each.name])
         done, failed = size(footer.done), len(footer.failures)
         errors = common_errors([each.error for each in footer.failures])
-        self._unit.count(done, failed, self._error, self._queue.retried, None, errors, is_last=True)
+        self._report(UnitRows(done, failed, is_last=True, failures=errors))
         return footer
 
     def _sorted(self) -> Computed:

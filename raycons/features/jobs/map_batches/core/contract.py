@@ -14,8 +14,8 @@ from raycons.features.jobs.map_batches.core.blame import Blame, Death
 from raycons.features.jobs.map_batches.core.call_records import EncodedRows, Segments
 from raycons.features.jobs.map_batches.core.format import Footer
 from raycons.features.jobs.map_batches.core.ranges import Ranges
-from raycons.features.jobs.maps.core.retries import RetryCounts
 from raycons.features.jobs.maps.core.streaks import Streak
+from raycons.features.jobs.maps.storage.row_records import UnitRows
 from raycons.features.user_functions.symptoms import Symptom
 
 
@@ -207,18 +207,8 @@ class Unit(Protocol):
     def save(self, blame: Blame) -> None:
         """Store a checkpoint, unless a later attempt has."""
 
-    def count(
-        self,
-        done: int,
-        failed: int,
-        error: str,
-        retried: RetryCounts,
-        busy_s: float | None,
-        failures: RetryCounts,
-        *,
-        is_last: bool = False,
-    ) -> None:
-        """Report the rows so far; see `UnitRows`."""
+    def count(self, rows: UnitRows) -> None:
+        """Report the rows so far. The unit adds the fields that describe its run."""
 
     def fence(self) -> None:
         """Raise Overtaken unless the batch still wants this attempt's result."""

@@ -17,6 +17,7 @@ import msgspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from raycons.features.jobs.input_files.tables.columns import has_null
 from raycons.features.jobs.map_batches.core.call_records import (
     EncodedRows,
     Segments,
@@ -65,7 +66,7 @@ class ParquetCodec:
         return _unified(*filter(None, dict.fromkeys(encoded) | own))
 
     def is_complete(self, schema: bytes) -> bool:
-        return bool(schema) and not any(map(schemas.has_null, decode_schema(schema).types))
+        return bool(schema) and not any(map(has_null, decode_schema(schema).types))
 
     def write(
         self,

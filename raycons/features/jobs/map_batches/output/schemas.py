@@ -8,6 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from raycons.features.jobs.input_files.tables import json_values
+from raycons.features.jobs.input_files.tables.columns import has_null
 from raycons.features.jobs.map_batches.core.contract import SchemaConflict
 from raycons.features.jobs.map_batches.output.features import shared_features
 from raycons.features.jobs.map_batches.output.nested_types import (
@@ -65,12 +66,6 @@ def readable(table: pa.Table) -> pa.Table:
             field = table.field(at).with_type(with_variable_lists(column.type))
             table = table.set_column(at, field, _column(table, field))
     return table
-
-
-def has_null(kind: pa.DataType) -> bool:
-    """Whether some part of this type is unknown, because only missing values were seen."""
-    inner = (kind.field(at).type for at in range(kind.num_fields))
-    return pa.types.is_null(kind) or any(map(has_null, inner))
 
 
 def conform(table: pa.Table, schema: pa.Schema) -> pa.Table:

@@ -38,6 +38,7 @@ from raycons.features.jobs.map_batches.running.run_thread import RunThread
 from raycons.features.jobs.maps.running.watchdog import is_stuck
 from raycons.features.jobs.maps.running.worker import is_worker_exit
 from raycons.features.jobs.maps.storage.outcomes import type_and_message
+from raycons.features.jobs.maps.tables.values import encodable
 from raycons.features.user_functions.deadlines import Deadline, current_deadline, within
 from raycons.features.user_functions.failures import decisive
 from raycons.features.user_functions.loops import SharedEventLoop
@@ -238,12 +239,8 @@ def _described(error: BaseException) -> tuple[str, str]:
     text = masked("".join(traceback.format_exception(type(error), error, frames)))
     if len(text) > TRACEBACK_CHARS:
         text = f"{text[: TRACEBACK_CHARS // 2]}\n...\n{text[-TRACEBACK_CHARS // 2 :]}"
-    return _line_of(error), _valid(text)
+    return _line_of(error), encodable(text)
 
 
 def _line_of(error: BaseException) -> str:
-    return _valid(type_and_message(error)[:ERROR_CHARS])
-
-
-def _valid(text: str) -> str:
-    return text.encode(errors="backslashreplace").decode()
+    return encodable(type_and_message(error)[:ERROR_CHARS])

@@ -17,12 +17,12 @@ from raycons.features.jobs.map_batches.output.nested_types import children, map_
 from raycons.features.jobs.map_batches.output.schemas import NO_ROWS, inferred_field, readable
 from raycons.features.jobs.map_batches.running.passthrough import original_cells, portable
 from raycons.features.jobs.map_batches.running.ray_tensors import ragged_tensors
+from raycons.features.jobs.maps.tables.shapes import EXACT_IN_FLOAT
 from raycons.features.jobs.maps.tables.values import fields_of
 from raycons.util.formatting import brief
 
 BatchFormat = Literal["numpy", "pandas", "pyarrow"]
 
-EXACT_IN_FLOAT = 2**53
 _PROBED_CELLS = 8
 
 

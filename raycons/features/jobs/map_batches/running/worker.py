@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 import pyarrow as pa
+from msgspec.structs import replace
 
 from raycons.errors import (
     FileChanged,
@@ -36,11 +37,11 @@ from raycons.features.jobs.map_batches.output import open_output
 from raycons.features.jobs.map_batches.running.calls import LOOK_S, CallOptions, FunctionCalls
 from raycons.features.jobs.map_batches.running.pipeline import ShardPipeline
 from raycons.features.jobs.map_batches.running.run_thread import RunThread
-from raycons.features.jobs.maps.core.retries import RetryCounts
 from raycons.features.jobs.maps.running.row_runs import RowFunction, RowRun
 from raycons.features.jobs.maps.running.row_unit import RowUnit, Superseded
 from raycons.features.jobs.maps.running.worker import CannotRun
 from raycons.features.jobs.maps.storage.outcomes import type_and_message
+from raycons.features.jobs.maps.storage.row_records import UnitRows
 from raycons.features.user_functions.deadlines import clock_stopped, current_deadline
 from raycons.features.user_functions.kinds import instance_of, is_asynchronous, is_callable_class
 from raycons.features.user_functions.loops import SharedEventLoop
@@ -259,21 +260,8 @@ class _Unit:
     def save(self, blame: Blame) -> None:
         self._unit.save(msgspec.msgpack.encode(blame))
 
-    def count(
-        self,
-        done: int,
-        failed: int,
-        error: str,
-        retried: RetryCounts,
-        busy_s: float | None,
-        failures: RetryCounts,
-        *,
-        is_last: bool = False,
-    ) -> None:
-        error = error or self._malformed()
-        self._unit.count(
-            done, failed, error, is_last=is_last, retried=retried, busy_s=busy_s, failures=failures
-        )
+    def count(self, rows: UnitRows) -> None:
+        self._unit.count(replace(rows, error=rows.error or self._malformed()))
 
     def fence(self) -> None:
         try:

@@ -52,14 +52,16 @@ class StoredFunction(NamedTuple):
     program: str  # equal for functions that can share a process
 
 
-class _FunctionParts(msgspec.Struct, frozen=True, array_like=True):
+class FunctionParts(msgspec.Struct, frozen=True, array_like=True):
+    """The stored form of a function."""
+
     folders: list[bytes]  # for modules that the function imports when it runs
     modules: dict[str, StoredModule]
     pickled: bytes  # the function, and its classes that no module has, by name
     python: str = ""  # the version, whose bytecode is in `pickled`
     references: bytes = b""  # the ObjectRefs and actor handles in the function, pickled
     retry_on: bytes = b""  # pickled; see `serialize_function`
-    takes_lists: bool = False
+    takes_lists: bool = False  # the function gets a list of inputs
     assignments: tuple[StoredAssignment, ...] = ()
     takes_several: bool = False  # each input is a tuple of arguments
 
@@ -99,40 +101,18 @@ def serialize_function(
     has_several = description is not None and bool(description.parameters)
     pickled = dumps_by_value((code, copied))
     modules = dict(stored_modules({**contents.imports, **dict(user_modules())}))
-    lasting = _FunctionParts(folders, modules, pickled if copied else b"", assignments=assigned)
+    lasting = FunctionParts(folders, modules, pickled if copied else b"", assignments=assigned)
     program = sha256(_THIS_RUN + msgspec.msgpack.encode(lasting)).hexdigest()[:16]
     held, retried = (dumps_by_value(each) if each else b"" for each in (references, retry_on))
-    parts = _FunctionParts(
+    parts = FunctionParts(
         folders, modules, pickled, PYTHON, held, retried, has_lists, assigned, has_several
     )
     return StoredFunction(zlib.compress(msgspec.msgpack.encode(parts), 1), program)
 
 
-def load_references(stored: bytes) -> list[Any]:
-    """The ObjectRefs and actor handles that a function holds; raises PythonMismatch."""
-    pickled = _decode_parts(stored).references
-    return loads(pickled) if pickled else []
-
-
-def load_retry_on(stored: bytes) -> tuple[type[BaseException], ...]:
-    """The errors that get another attempt, after `load_function`."""
-    pickled = _decode_parts(stored).retry_on
-    return loads(pickled) if pickled else (BaseException,)
-
-
-def takes_lists(stored: bytes) -> bool:
-    """Whether the function gets a list of inputs."""
-    return _decode_parts(stored).takes_lists
-
-
-def takes_several(stored: bytes) -> bool:
-    """Whether the function gets an argument for each item of an input."""
-    return _decode_parts(stored).takes_several
-
-
-def _decode_parts(stored: bytes) -> _FunctionParts:
+def decode_parts(stored: bytes) -> FunctionParts:
     """Raises PythonMismatch for a function of another Python, which would crash this one."""
-    parts = msgspec.msgpack.decode(zlib.decompress(stored), type=_FunctionParts)
+    parts = msgspec.msgpack.decode(zlib.decompress(stored), type=FunctionParts)
     # Earlier releases stored no version, but among the folders an archive that is named after it.
     archives = filter(None, map(_ARCHIVE.search, parts.folders))
     check_python(parts.python or next((f"3.{each[1].decode()}" for each in archives), PYTHON))
@@ -142,7 +122,7 @@ def _decode_parts(stored: bytes) -> _FunctionParts:
 def load_function(stored: bytes) -> Any:
     """The function, or the class; raises PythonMismatch, and what its modules raise."""
     global _loading
-    parts = _decode_parts(stored)
+    parts = decode_parts(stored)
     folders = [*map(os.fsdecode, parts.folders)]
     _check_folders(folders)
     # First: Ray has put there those of the program that started the coordinator.

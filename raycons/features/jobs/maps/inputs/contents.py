@@ -7,6 +7,7 @@ read once: its digest is stored after the copy, and an interrupted start repeats
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
+from itertools import batched
 from typing import Any
 
 from raycons.features.jobs.maps.core.bitmaps import PAGE
@@ -27,8 +28,7 @@ async def digest_new_units(
     """Read the files of those inputs, given by unit, whose content is not known."""
     units = [unit for unit in inputs if unit not in known]
     found: dict[int, Content] = {}
-    for at in range(0, len(units), FILES_AT_ONCE):
-        some = units[at : at + FILES_AT_ONCE]
+    for some in batched(units, FILES_AT_ONCE, strict=False):
         contents = await asyncio.gather(*(asyncio.to_thread(content_of, inputs[n]) for n in some))
         found |= {unit: each for unit, each in zip(some, contents, strict=True) if each}
     return found

@@ -1,10 +1,9 @@
 """What a repeated `map` has found: how many of its inputs are done, new and changed."""
 
-import sys
 from collections.abc import Callable
-from contextlib import suppress
 from typing import NamedTuple
 
+from raycons.features.jobs.maps.exit_notice import print_notice
 from raycons.features.jobs.maps.inputs.matching import InputMatcher
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.selection import UnitSelection
@@ -63,7 +62,6 @@ def print_counts(
     name: str, counts: InputCounts | None, describe: Callable[[str, InputCounts], str], *, bar: bool
 ) -> None:
     """Write the line, unless it is "". Without a `bar`, only work that is repeated is worth one."""
-    if counts is not None and (bar or counts.changed) and sys.stderr is not None:
+    if counts is not None and (bar or counts.changed):
         if line := describe(name, counts):
-            with suppress(OSError, ValueError):  # a daemon has closed the stream
-                sys.stderr.write(f"raycons: {line}\n")
+            print_notice(f"raycons: {line}")

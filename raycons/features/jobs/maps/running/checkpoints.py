@@ -10,6 +10,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -21,7 +22,7 @@ from raycons.features.jobs.maps.core.blame import AttemptHistory
 from raycons.features.jobs.maps.core.checkpoint import after_save
 from raycons.features.jobs.maps.core.planner import Run
 from raycons.features.jobs.maps.core.streaks import Streak
-from raycons.features.jobs.maps.provenance import CodeVersion, CodeVersionFence
+from raycons.features.jobs.maps.provenance import CodeVersionFence
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.row_records import UnitRows
 from raycons.features.jobs.maps.storage.spec import BatchSpec
@@ -43,33 +44,24 @@ async def saved_in(records: BatchRecords, run: Run) -> int:
     return saved
 
 
+@dataclass(eq=False)
 class Checkpoints:
     """The checkpoints of the units of one run."""
 
-    def __init__(
-        self,
-        records: BatchRecords,
-        run: Run,
-        spec: BatchSpec,
-        fence: CodeVersionFence,
-        present: set[int],
-        check: Callable[[bool], Awaitable[None]],
-        streak: Streak | None = None,
-    ) -> None:
-        """`present` are the units that had one at first; see `Monitor` for `check`."""
-        self.records, self.run, self.spec = records, run, spec
-        self.present = present
+    records: BatchRecords
+    run: Run
+    spec: BatchSpec
+    fence: CodeVersionFence
+    present: set[int]  # the units that have one
+    # Takes whether there are failures. Raises if results cannot be trusted, and must not be stored.
+    check: Callable[[bool], Awaitable[None]]
+    streak: Streak | None
+
+    def __post_init__(self) -> None:
         self.began_at = time.monotonic()  # of the run
-        self.check, self.streak = check, streak
         # For `RowUnit`, so that a small unit needs few requests:
         self.history: AttemptHistory | None = None  # of the page; read once in the run
         self.last_rows: dict[int, UnitRows] = {}  # by unit; stored together with its result
-        self._fence = fence
-
-    @property
-    def version(self) -> CodeVersion:
-        """That of the function which the worker has loaded."""
-        return self._fence.version
 
     async def load(self, unit: int) -> bytes | None:
         """The pickled checkpoint of a unit; None: it has none."""
@@ -79,11 +71,11 @@ class Checkpoints:
     async def save(self, unit: int, value: bytes) -> None:
         """Store a checkpoint, unless a later run has. Can be repeated; raises CodeChanged."""
         self.present.add(unit)
-        version = msgspec.msgpack.encode(self.version)
+        version = msgspec.msgpack.encode(self.fence.version)
         while True:
             revision, before = await self.records.checkpoints.get(unit)
             after = after_save(before, value, self.run.number, version)
-            if after is None or await self._fence.save(unit, after, revision):
+            if after is None or await self.fence.save(unit, after, revision):
                 return
 
 

@@ -226,14 +226,14 @@ class RayExecutor:
     async def _check_uploads(self, spec: BatchSpec) -> None:
         """Raise CannotRun if files or values are gone. Ray remembers a failed task for minutes."""
         if not self._options.has_values(spec):
-            if lost := await call_in_thread(functools.partial(self._options.fetch_values, spec)):
+            if lost := await call_in_thread(self._options.fetch_values, spec):
                 raise CannotRun(
                     f"{', '.join(lost)} in env_vars may be secret, so only the earlier Ray had "
                     "the values: run the program again"
                 )
         options = self._options.of(spec)
         if (needed := uploads(options)) and needed != self._found_uploads:
-            if field := await call_in_thread(functools.partial(lost_upload, options)):
+            if field := await call_in_thread(lost_upload, options):
                 raise CannotRun(f"Ray no longer has the {field} of its Ray job: call map again")
             self._found_uploads = needed
 
@@ -246,12 +246,11 @@ class RayExecutor:
         if placed.is_killed:
             return WorkerKilled(is_shared=placed.is_shared)
         if placed.instances is None and self._loaded != spec.code:
-            await self._load(self._arguments(spec), spec)  # perhaps no unit has begun
+            await self._load(spec)  # perhaps no unit has begun
         # Ray does not say whether it has killed an actor for lack of memory.
         has_neighbours = placed.instances is not None and self._slots > 1
-        return (UnattributedDeath if placed.is_shared or has_neighbours else type(error))(
-            *error.args
-        )
+        kind = UnattributedDeath if placed.is_shared or has_neighbours else type(error)
+        return kind(*error.args)
 
     def has_begun(self, run: Run) -> None:
         placed = self._placed.get(run.number)
@@ -281,10 +280,10 @@ class RayExecutor:
             if (its_node, its_pid) == (node, pid):
                 self._instances.replace(actor, is_urgent=not healthy)
 
-    async def _load(self, arguments: tuple[Any, ...], spec: BatchSpec) -> None:
+    async def _load(self, spec: BatchSpec) -> None:
         """Prove that the function can be loaded; raises CannotRun if that kills the worker."""
         try:
-            await self._run_in_task(load, arguments, spec, _RunLocation())
+            await self._run_in_task(load, self._arguments(spec), spec, _RunLocation())
         except WorkerDied as death:
             raise CannotRun(f"the function cannot be loaded: {death}") from death
         self._loaded = spec.code
@@ -409,45 +408,37 @@ class RayExecutor:
         self._instances, self._retired = None, []
 
 
+@dataclass
 class _RayActorFactory:
     """The Ray actors of `ActorPool`."""
 
-    def __init__(
-        self,
-        spec: BatchSpec,
-        options: Callable[[], dict[str, Any]],
-        arguments: tuple[Any, ...],
-        starts: PendingWorkers,
-        processes: dict[Any, WorkerProcess],
-        end: Callable[[Callable[[], object]], None],
-    ) -> None:
-        self._class = remote_instance(spec.function_name)
-        self._name = worker_name(spec)
-        self._processes = processes
-        self._end = end
-        self._options = options
-        self._arguments = arguments
-        self._starts = starts
+    spec: BatchSpec
+    options: Callable[[], dict[str, Any]]
+    arguments: tuple[Any, ...]
+    starts: PendingWorkers
+    processes: dict[Any, WorkerProcess]
+    end: Callable[[Callable[[], object]], None]
 
     def create(self) -> Any:
-        actor = self._class.options(max_restarts=1, **self._options()).remote(self._name)
-        self._starts.submitted(actor, time.monotonic())
+        kind = remote_instance(self.spec.function_name)
+        actor = kind.options(max_restarts=1, **self.options()).remote(worker_name(self.spec))
+        self.starts.submitted(actor, time.monotonic())
         return actor
 
     async def load(self, actor: Any) -> None:
         try:
-            self._processes[actor] = await await_result(actor.process.remote())
-            self._starts.started(actor)
-            await await_result(actor.load.remote(*self._arguments))
+            self.processes[actor] = await await_result(actor.process.remote())
+            self.starts.started(actor)
+            await await_result(actor.load.remote(*self.arguments))
         except WorkerDied as death:
             raise CannotRun(f"the function cannot be loaded: {death}") from death
 
     def kill(self, actor: Any) -> None:
         import ray
 
-        self._starts.ended(actor, time.monotonic())
-        self._processes.pop(actor, None)
-        self._end(functools.partial(ray.kill, actor))
+        self.starts.ended(actor, time.monotonic())
+        self.processes.pop(actor, None)
+        self.end(functools.partial(ray.kill, actor))
 
 
 def _resources_and_nodes() -> tuple[Mapping[str, float], set[str], frozenset[str]]:

@@ -13,13 +13,18 @@ from raycons.runtime.ray_internals.objects import actor_id
 from raycons.runtime.ray_internals.process import cluster_id
 
 
+def has_ray() -> bool:
+    """Whether this process can reach Ray's head."""
+    import ray
+
+    return not without_ray() and ray.is_initialized()
+
+
 def this_job() -> str:
     """The Ray of this process and its job there, for `BatchSpec.job`; "": it has none."""
     import ray
 
-    if without_ray() or not ray.is_initialized():
-        return ""
-    return f"{cluster_id()}/{ray.get_runtime_context().get_job_id()}"
+    return f"{cluster_id()}/{ray.get_runtime_context().get_job_id()}" if has_ray() else ""
 
 
 def has_started(job: str, actor: Any) -> bool:

@@ -144,9 +144,8 @@ class ConcurrentCalls:
                     call.deadline = Deadline(self._at_most_s)
                     current_deadline.set(call.deadline)
                 running.set((self._client, monitor.checkpoints, call.offsets))
-                has_news = (
-                    self._executors.concurrency > 1 and not execution.has_waiting
-                )  # it has room
+                # The worker has room.
+                has_news = self._executors.concurrency > 1 and not execution.has_waiting
             else:
                 has_news = not execution.has_calls  # the run is over
         if has_news:

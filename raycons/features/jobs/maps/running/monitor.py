@@ -28,7 +28,6 @@ from raycons.features.jobs.maps.core.execution import (
 )
 from raycons.features.jobs.maps.core.planner import RunReport
 from raycons.features.jobs.maps.core.runs import RunningCall, RunStatus
-from raycons.features.jobs.maps.provenance import CodeVersionFence
 from raycons.features.jobs.maps.running.checkpoints import Checkpoints
 from raycons.features.jobs.maps.storage.indexing import errors_in
 from raycons.features.jobs.maps.storage.origin_records import Origin
@@ -53,19 +52,14 @@ class Monitor:
         execution: RunExecution,
         page: PageState,
         checkpoints: Checkpoints,
-        fence: CodeVersionFence,
-        check: Callable[[bool], Awaitable[None]],
         on_overdue: Callable[[Monitor], None],
     ) -> None:
-        """`check(has_failures)` raises if the results cannot be trusted, and must not be stored."""
         self.execution = execution
         self.lock = thread_locks.Lock()  # of `execution`
         self.checkpoints = checkpoints
         self.outcome: Future[RunReport] = thread_locks.Future()
         self._records, self._run = checkpoints.records, checkpoints.run
         self._page = page
-        self._fence = fence
-        self._check = check
         self._on_overdue = on_overdue
         self._long: dict[int, bytes] = {}  # what stands for long results, by unit
         self._loop = asyncio.get_running_loop()
@@ -129,7 +123,7 @@ class Monitor:
                 report = execution.report(now - began_at) if is_over else None
             if report is not None:
                 if report.raised or (report.streak and report.streak.held):
-                    await self._check(True)
+                    await self.checkpoints.check(True)
                 await self.report()
                 with self.lock:
                     if not self.outcome.done():
@@ -151,7 +145,7 @@ class Monitor:
 
     async def _store(self, change: StoreResults) -> bool:
         has_failures = change.bitmap.failed != self._page.bitmap.failed
-        await self._check(has_failures)
+        await self.checkpoints.check(has_failures)
         errors = await errors_in(self._records, change.records) if has_failures else {}
         packed = StoreResults(change.bitmap, [await self._packed(each) for each in change.records])
         finished = [
@@ -182,7 +176,7 @@ class Monitor:
         if errors:
             steps.append(await self._records.errors.addition(self._run.page, errors))
         try:
-            return await self._fence.store(self._run.page, self._page, change, steps)
+            return await self.checkpoints.fence.store(self._run.page, self._page, change, steps)
         except OutcomeUnknown:  # the page shows whether it was stored
             return False, await self._records.results.page(self._run.page)
 

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from raycons.features.jobs.maps.code.functions import PROGRAM_VARIABLE
+from raycons.features.jobs.maps.running.jobs import has_ray
 from raycons.features.jobs.maps.running.variables import (
     ID_VARIABLE,
     share_variables,
@@ -22,7 +23,6 @@ from raycons.features.jobs.maps.running.variables import (
 from raycons.features.jobs.maps.running.withholding import is_credential, withhold
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.runtime.cluster.ray_connection.shipping import worker_runtime_env
-from raycons.runtime.forks import without_ray
 from raycons.runtime.ray_internals.gcs import has_package
 from raycons.runtime.serialization.pickles import dumps
 
@@ -51,7 +51,7 @@ def job_environment(hidden: Collection[str] = ()) -> bytes:
     """The runtime environment of this program's Ray job, without the `hidden` variables."""
     import ray
 
-    if without_ray() or not ray.is_initialized():
+    if not has_ray():
         return b""
     present = dict(ray.get_runtime_context().runtime_env)
     variables = {k: v for k, v in (present.get("env_vars") or {}).items() if k not in hidden}
@@ -145,10 +145,7 @@ def for_last_step(spec: BatchSpec) -> BatchSpec:
 
 def lost_upload(options: Mapping[str, Any]) -> str:
     """The field of their runtime environment whose files Ray no longer has; "": none. May block."""
-    for field, uri in uploads(options):
-        if not has_package(uri):
-            return field
-    return ""
+    return next((field for field, uri in uploads(options) if not has_package(uri)), "")
 
 
 def uploads(options: Mapping[str, Any]) -> list[tuple[str, str]]:

@@ -9,6 +9,8 @@ import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 
+from msgspec.structs import replace
+
 from raycons.features.jobs.maps.core.blame import DeathCause
 from raycons.features.jobs.maps.core.retries import RetryCounts, count_retries
 from raycons.features.jobs.maps.core.streaks import Streak
@@ -44,7 +46,7 @@ class RowUnit(Unit):
     @property
     def version(self) -> CodeVersion:
         """That of the function which this worker has loaded."""
-        return self._checkpoints.version
+        return self._checkpoints.fence.version
 
     @property
     def retry(self) -> str:
@@ -75,32 +77,16 @@ class RowUnit(Unit):
             shared.history = self._wait(partial(read_plan, shared.records, shared.run.page)).history
         return shared.history.last_deaths.get(self._offset)
 
-    def count(
-        self,
-        done: int,
-        failed: int,
-        error: str = "",
-        *,
-        is_last: bool = False,
-        retried: RetryCounts | None = None,
-        busy_s: float | None = None,
-        failures: RetryCounts | None = None,
-    ) -> None:
-        """Report its rows so far; see `UnitRows`."""
-        tries, error = self._checkpoints.spec.tries, error[-ERROR_CHARS:]
-        rows = UnitRows(
-            done,
-            failed,
-            is_last,
-            tries,
-            error,
-            str(self.run),
-            retried or {},
-            busy_s,
-            failures or {},
-            time.monotonic() - self._checkpoints.began_at,
+    def count(self, rows: UnitRows) -> None:
+        """Report its rows so far."""
+        rows = replace(
+            rows,
+            tried_in=self._checkpoints.spec.tries,
+            error=rows.error[-ERROR_CHARS:],
+            run=str(self.run),
+            run_s=time.monotonic() - self._checkpoints.began_at,
         )
-        if is_last and not failed:  # no pause depends on it
+        if rows.is_last and not rows.failed:  # no pause depends on it
             self._checkpoints.last_rows[self._unit] = rows
         else:
             self._wait(partial(self._checkpoints.records.rows.put, self._unit, rows))

@@ -66,7 +66,7 @@ class RowSums:
 
     def of(self, unit: int) -> UnitRows:
         """The rows that a unit has reported last."""
-        return self._units.get(unit) or UnitRows(0, 0, False, b"")
+        return self._units.get(unit) or UnitRows(0, 0)
 
     def _add(self, rows: UnitRows, sign: int) -> None:
         self._done += sign * rows.done

@@ -153,9 +153,8 @@ class BatchScheduler:
     async def _run_until_done(self, spec: BatchSpec) -> None:
         """Run until all units have a result, or the spec changes."""
         records = self._records
-        await retry_until_served(
-            partial(finish_code_change, records)
-        )  # its program may have died in it
+        # Its program may have died in it.
+        await retry_until_served(partial(finish_code_change, records))
         if spec.retried:
             await retry_until_served(partial(clear_failures, records, spec.retried))
         await retry_until_served(partial(finish_retry, records))
@@ -328,9 +327,8 @@ class BatchScheduler:
             saved = 0  # `at_most` limits the whole attempt, unless the unit times its own calls
             if self._spec.has_rows:
                 saved = await retry_until_served(partial(saved_in, self._records, run))
-            planner.died(
-                run, recorded, WorkerDeath("it was silent", cause, saved), time.monotonic()
-            )
+            death = WorkerDeath("it was silent", cause, saved)
+            planner.died(run, recorded, death, time.monotonic())
         else:  # the status has the unit that was overdue, and the others are not to blame
             planner.finished(run, NOTHING_RAN._replace(recorded=recorded), time.monotonic())
 

@@ -14,7 +14,7 @@ from hashlib import blake2b
 from typing import Any
 
 from raycons.errors import BadArgument
-from raycons.runtime.forks import without_ray
+from raycons.features.jobs.maps.running.jobs import has_ray
 from raycons.runtime.ray_internals.gcs import kv_get, kv_put_if_absent
 from raycons.util.masking import register_secrets
 
@@ -41,16 +41,9 @@ def read_variables(names: object) -> dict[str, str]:
     return {name: os.environ[name] for name in listed}
 
 
-def can_share() -> bool:
-    """Whether this process can reach Ray's head."""
-    import ray
-
-    return not without_ray() and ray.is_initialized()
-
-
 def share_variables(values: Mapping[str, str]) -> str:
     """Give the values to Ray, and return their id. In one Ray, equal values get the same id."""
-    if not can_share():
+    if not has_ray():
         raise BadArgument(
             "env, and env_vars that may be secrets, need a process that is connected to Ray and "
             "was not forked"

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from raycons.errors import BadArgument
+from raycons.features.jobs.maps.running.jobs import has_ray
 from raycons.features.jobs.maps.running.variables import (
-    can_share,
     name_variables,
     named_variables,
     share_variables,
@@ -78,7 +78,7 @@ class _Withheld(str):
     name: str  # by which a class that an earlier Ray has stored finds the value
 
     def __reduce_ex__(self, protocol: object) -> tuple[Any, ...]:
-        if id := share_variables({"": str(self)}) if can_share() else "":
+        if id := share_variables({"": str(self)}) if has_ray() else "":
             name_variables(self.name, id)
         return Reference, (f"{id} {self.name}",)
 

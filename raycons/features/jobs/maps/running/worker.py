@@ -16,11 +16,9 @@ from msgspec.structs import replace
 from raycons.errors import PythonMismatch, UnitFailed
 from raycons.features.jobs.maps.code.functions import (
     PROGRAM_VARIABLE,
+    FunctionParts,
+    decode_parts,
     load_function,
-    load_references,
-    load_retry_on,
-    takes_lists,
-    takes_several,
 )
 from raycons.features.jobs.maps.code.references import describe_lost_reference
 from raycons.features.jobs.maps.core.bitmaps import PAGE, lowest_bits
@@ -98,7 +96,7 @@ class BatchWorker:
 
     def execute(self, run: Run) -> RunReport:
         """Run units until all of `run` have a result, or its time is over."""
-        loaded = self._poison_stand_in(run.given_up) if run.given_up else self._load()
+        loaded = self._poison_stand_in(run.given_up) if run.given_up else self.load()
         _check_references(loaded.references)
         if loaded.script is not None:
             loaded.script.install()
@@ -116,11 +114,8 @@ class BatchWorker:
             if not monitor.outcome.done():
                 monitor.fail(CannotRun("the worker was interrupted"))
 
-    def load(self) -> None:
+    def load(self) -> _LoadedFunction:
         """Load the function, or make an instance of the class, unless this was done."""
-        self._load()
-
-    def _load(self) -> _LoadedFunction:
         with self._loading:
             self._loaded = self._loaded or self._load_current()
             return self._loaded
@@ -131,18 +126,15 @@ class BatchWorker:
         if os.environ.get(PROGRAM_VARIABLE, program) != program:
             raise CannotRun("the function has changed, so its workers are being replaced")
         try:
-            references = _references_of(data)  # first: another Ray reuses the ids of objects
+            parts = decode_parts(data)
+            references = _references_of(parts)  # first: another Ray reuses the ids of objects
             code = load_function(data)
             script = Script(code, partial(load_function, data))
             script.install()
-            function = _instance_of(code, self._loop) if is_callable_class(code) else code
-            retry_on = load_retry_on(data)
-            return _LoadedFunction(
-                UserFunction(function, takes_lists(data), retry_on, _is_fatal, takes_several(data)),
-                fence,
-                references,
-                script,
-            )
+            call = _instance_of(code, self._loop) if is_callable_class(code) else code
+            retry_on = loads(parts.retry_on) if parts.retry_on else (BaseException,)
+            user = UserFunction(call, parts.takes_lists, retry_on, _is_fatal, parts.takes_several)
+            return _LoadedFunction(user, fence, references, script)
         except PythonMismatch as error:
             raise CannotRun(f"{error}: call map again") from error
         except BaseException as error:  # the user's code may raise anything
@@ -196,7 +188,7 @@ class BatchWorker:
         )
         check = partial(_check_before_storing, loaded.references)
         checkpoints = Checkpoints(records, run, spec, loaded.fence, saved, check, streak)
-        monitor = Monitor(execution, page, checkpoints, loaded.fence, check, self._watchdog.look)
+        monitor = Monitor(execution, page, checkpoints, self._watchdog.look)
         self._watchdog.monitors.add(monitor)
         if spec.at_most_s:  # the scheduler times a run from its first status on
             await monitor.report()
@@ -229,10 +221,10 @@ def _instance_of(kind: Any, loop: SharedEventLoop) -> Any:
         raise InitFailed(masked(repr(error))[:REASON_CHARS], encode_failure(error)) from None
 
 
-def _references_of(function: bytes) -> list[Any]:
+def _references_of(parts: FunctionParts) -> list[Any]:
     """The references that a stored function holds; raises CannotRun if one is lost."""
     try:
-        references = load_references(function)
+        references: list[Any] = loads(parts.references) if parts.references else []
     except PythonMismatch:
         raise
     except Exception as error:  # Ray has no common class for the handles of an earlier Ray

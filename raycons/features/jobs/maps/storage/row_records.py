@@ -22,8 +22,8 @@ class UnitRows(msgspec.Struct, frozen=True, array_like=True):
 
     done: int
     failed: int
-    is_last: bool  # whether the unit has no more rows
-    tried_in: bytes  # see `BatchSpec.tries`; failures of other tries are about to run again
+    is_last: bool = False  # whether the unit has no more rows
+    tried_in: bytes = b""  # see `BatchSpec.tries`; failures of other tries are about to run again
     error: str = ""  # the traceback of a call that has failed
     run: int | str = 0  # the number of the run that `retried` is of; as in `SilentRun`
     retried: RetryCounts = {}  # rows
@@ -76,7 +76,7 @@ class RowRecords(Records):
 
         async def put(unit: int) -> None:
             is_new = kv.key(keys.unit_key("rows", unit)).version == 0
-            step = self.addition(unit, UnitRows(done[unit], 0, False, b""))
+            step = self.addition(unit, UnitRows(done[unit], 0))
             await kv.txn().when(kv.key(keys.owner).version > 0, is_new).then(step).commit()
 
         for some in batched(done, UNITS_AT_ONCE, strict=False):

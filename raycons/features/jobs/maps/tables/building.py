@@ -15,7 +15,7 @@ import numpy
 
 from raycons.errors import BadArgument
 from raycons.features.jobs.maps.progress import Progress
-from raycons.features.jobs.maps.results import retry_until_leader, time_limit
+from raycons.features.jobs.maps.results import time_limit
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.jobs.maps.storage.spec import BatchSpec
@@ -26,6 +26,7 @@ from raycons.features.jobs.maps.tables.spool import Spool
 from raycons.features.jobs.maps.tables.values import fields_of, without_models
 from raycons.runtime.client.background import running_background
 from raycons.runtime.client.calling_thread import in_calling_thread
+from raycons.runtime.client.retrying import retry_until_served
 from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.serialization.unreadable import Unreadable
 from raycons.util.formatting import brief, html_table, shortened
@@ -119,13 +120,13 @@ async def _fill(table: Table, request: Request) -> Counts:
     """If another program changes the code meanwhile, or retries units, this begins anew."""
     while True:
         source = await request.source()
-        revision, _ = await retry_until_leader(source.records.code_record)
+        revision, _ = await retry_until_served(source.records.code_record)
         rows = failed = unreadable = 0
         async with aclosing(source.reader().chunks()) as chunks:
             async for chunk in chunks:
                 unreadable += await in_calling_thread(_add, table, chunk, source.spec.parameters)
                 rows, failed = rows + len(chunk), failed + sum(each.failed for each in chunk)
-        is_same = (await retry_until_leader(source.records.code_record))[0] == revision
+        is_same = (await retry_until_served(source.records.code_record))[0] == revision
         if is_same and (rows == source.selection.total or not request.is_whole):
             return Counts(rows, failed, unreadable, source.selection.total)
         await off_the_loop(table.clear)

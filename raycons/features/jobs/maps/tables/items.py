@@ -6,8 +6,9 @@ from typing import Any, NamedTuple
 from sortedcontainers import SortedDict
 
 from raycons.features.jobs.maps.reading import KEPT_BYTES
-from raycons.features.jobs.maps.results import Results, retry_until_leader
+from raycons.features.jobs.maps.results import Results
 from raycons.features.jobs.maps.storage.records import BatchRecords, inlined_value
+from raycons.runtime.client.retrying import retry_until_served
 from raycons.runtime.serialization.unreadable import decode_or_unreadable
 
 OVERHEAD_BYTES = 50  # of an input in memory
@@ -42,9 +43,9 @@ class Items(Results[Any]):
         await super()._fetch()
         if self._results and self._next_input() is None:
             unit = self._results[0][0]
-            packed = await retry_until_leader(partial(self._inputs.fetch, unit))
+            packed = await retry_until_served(partial(self._inputs.fetch, unit))
             if inlined_value(packed) is None:
-                pickled = await retry_until_leader(partial(self._records.get_large, packed))
+                pickled = await retry_until_served(partial(self._records.get_large, packed))
                 self._long = unit, pickled
 
 

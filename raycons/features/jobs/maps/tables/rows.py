@@ -15,10 +15,10 @@ from raycons.errors import JobDeleted
 from raycons.features.jobs.maps.core.bitmaps import PAGE
 from raycons.features.jobs.maps.core.execution import ResultRecord
 from raycons.features.jobs.maps.provenance import CodeVersion, Provenance
-from raycons.features.jobs.maps.results import retry_until_leader
 from raycons.features.jobs.maps.storage.outcomes import type_and_message
 from raycons.features.jobs.maps.storage.records import BatchRecords, inlined_value
 from raycons.features.jobs.maps.storage.selection import UnitSelection
+from raycons.runtime.client.retrying import retry_until_served
 from raycons.runtime.serialization.pickles import loads
 from raycons.runtime.serialization.unreadable import decode_or_unreadable
 from raycons.util.masking import masked
@@ -79,10 +79,10 @@ class RowReader:
     async def chunks(self, max_rows: int = PAGE) -> AsyncGenerator[list[StoredRow]]:
         """All rows, some at a time."""
         records = self._records
-        provenance = await retry_until_leader(partial(Provenance.read, records))
+        provenance = await retry_until_served(partial(Provenance.read, records))
         rows: list[StoredRow] = []
         size_bytes = 0
-        for page, bitmap in sorted((await retry_until_leader(records.results.pages)).items()):
+        for page, bitmap in sorted((await retry_until_served(records.results.pages)).items()):
             version_of = provenance.versions_in(page)
             part = slice(*self._units.searchsorted([page * PAGE, (page + 1) * PAGE]))
             units, positions = self._units[part].tolist(), self._positions[part].tolist()
@@ -95,7 +95,7 @@ class RowReader:
                 if size_bytes >= CHUNK_BYTES or len(rows) >= max_rows:
                     yield rows
                     rows, size_bytes = [], 0
-        await retry_until_leader(records.read_spec)  # the pages of a deleted batch look empty
+        await retry_until_served(records.read_spec)  # the pages of a deleted batch look empty
         if rows:
             yield rows
 
@@ -104,7 +104,7 @@ class RowReader:
         while self._results and self._results[0].first + len(self._results[0].results) <= unit:
             self._results.popleft()
         if not self._results:
-            await retry_until_leader(partial(self._fetch_results, unit))
+            await retry_until_served(partial(self._fetch_results, unit))
         if not self._results:
             return None
         result = self._results[0].results[unit - self._results[0].first]
@@ -113,14 +113,14 @@ class RowReader:
         except JobDeleted:
             return None
         if unit >= self._first + len(self._inputs):
-            await retry_until_leader(partial(self._fetch_inputs, unit))
+            await retry_until_served(partial(self._fetch_inputs, unit))
         at = unit - self._first
         given = inlined_value(self._inputs[at]) or await self._unpack(self._inputs[at])
         key = (self._keys[at] if self._keys else None) if self._is_keyed else position
         return StoredRow(position, key, given, outcome, result.failed, version)
 
     async def _unpack(self, packed: bytes) -> bytes:
-        return await retry_until_leader(partial(self._records.unpack, packed))
+        return await retry_until_served(partial(self._records.unpack, packed))
 
     async def _fetch_results(self, unit: int) -> None:
         results = self._records.results

@@ -30,7 +30,8 @@ MAX_DAYS = 100_000_000  # of a duration, in 64 bits of microseconds
 _SAME = frozenset({type(None), bool, float, bytes, datetime.date})
 _WITHOUT_FIELDS = _SAME | {int, str, list, tuple, numpy.ndarray}
 
-_encode_json = msgspec.json.Encoder(enc_hook=numpy.ndarray.tolist).encode
+# A plain value in JSON: bytes in Base64, times as in ISO 8601, NaN and infinity as null.
+as_json = msgspec.json.Encoder(enc_hook=numpy.ndarray.tolist).encode
 _repr_types: ContextVar[set[str]] = ContextVar("repr_types")
 
 
@@ -136,7 +137,7 @@ def _plain(value: Any, depth: int) -> Any:
     if kind in _SAME:
         return value
     if kind is str:
-        return value if value.isascii() else _encodable(value)
+        return value if value.isascii() else encodable(value)
     if kind is int:
         return value if value.bit_length() <= MAX_BITS else f"{Decimal(value):f}"
     if depth >= MAX_DEPTH:
@@ -171,7 +172,7 @@ def _converted(value: Any, depth: int) -> Any:
         case datetime.timedelta() if abs(value.days) < MAX_DAYS:
             return datetime.timedelta(value.days, value.seconds, value.microseconds)
         case str():
-            return _encodable(value)
+            return encodable(value)
         case bytes() | bytearray() | memoryview():
             return bytes(value)
         case int():
@@ -179,7 +180,7 @@ def _converted(value: Any, depth: int) -> Any:
         case float():
             return float(value)
         case os.PathLike() | UUID() | Decimal():
-            return _encodable(str(value))
+            return encodable(str(value))
         case range():  # it may stand for billions of numbers
             return repr(value)
         case _ if isinstance(value, Mapping) or _is_of(value, "pandas", "Series"):
@@ -224,7 +225,7 @@ def _from_numpy(value: Any, depth: int) -> Any:
     if value.dtype.names:
         if value.ndim:
             return [_plain(row, depth) for row in value]
-        return {_encodable(name): _plain(value[name], depth) for name in value.dtype.names}
+        return {encodable(name): _plain(value[name], depth) for name in value.dtype.names}
     if kind == "f":  # few readers know half or extended precision
         size = 4 if size <= 4 else 8
     if type(value) is numpy.ndarray and value.ndim and kind in "biuf":
@@ -232,7 +233,7 @@ def _from_numpy(value: Any, depth: int) -> Any:
     return _plain((value.astype(f"f{size}") if kind == "f" else value).tolist(), depth)
 
 
-def _encodable(text: str) -> str:
+def encodable(text: str) -> str:
     """The text with escapes for lone surrogates, as in the name of a file that is not UTF-8."""
     return text.encode(errors="backslashreplace").decode()
 
@@ -245,14 +246,9 @@ def _as_repr(value: Any) -> str:
 
 def _repr(value: Any) -> str:
     try:
-        return _encodable(repr(value))
+        return encodable(repr(value))
     except Exception:  # noqa: BLE001  the user's classes may raise anything
-        return _encodable(brief(value))
-
-
-def as_json(value: Any) -> bytes:
-    """A plain value in JSON: bytes in Base64, times as in ISO 8601, NaN and infinity as null."""
-    return _encode_json(value)
+        return encodable(brief(value))
 
 
 def as_text(value: Any) -> str:
