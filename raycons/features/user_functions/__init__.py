@@ -8,8 +8,7 @@ An unsupported kind of function is rejected before any work is assigned to it.
     failures    classifies an error, also inside an exception group
     symptoms    decides whether an error points to the input, the worker or an outage
     loops       an event loop that the calls share
-    deadlines   `at_most`: the clock of a call, and the cancellation of a coroutine
-    stacks      finds where an overdue call hangs
+    deadlines   `at_most`: the clock of a call, where it hangs, and cancelling a coroutine
     children    kills the processes that an overdue call has started
     starts      tracks which call has started a process, also through a thread
     script      lets `multiprocessing` in a worker use the script's functions

@@ -16,7 +16,13 @@ from queue import SimpleQueue
 from typing import Any
 
 from raycons.errors import BadArgument
-from raycons.features.user_functions.deadlines import POLL_S, Deadline, current_deadline, within
+from raycons.features.user_functions.deadlines import (
+    POLL_S,
+    Deadline,
+    current_deadline,
+    timeout_error,
+    within,
+)
 from raycons.features.user_functions.failures import causes
 from raycons.features.user_functions.kinds import (
     check_function,
@@ -27,7 +33,6 @@ from raycons.features.user_functions.kinds import (
 )
 from raycons.features.user_functions.loops import Outcome, SharedEventLoop, outcome_of
 from raycons.features.user_functions.results import UNFINISHED, awaited, collected
-from raycons.features.user_functions.stacks import timeout_error
 from raycons.util import thread_locks
 
 MAX_HUNG = 1000  # threads with a call that has exceeded `at_most`

@@ -1,25 +1,32 @@
-"""`at_most`: the clock of a call, and the cancellation of a coroutine that exceeds it.
+"""`at_most`: the clock of a call, where an overdue call hangs, and cancelling a coroutine.
 
 Python cannot interrupt a plain function. A batch ends its worker's process for one
 (`maps.running.watchdog`), and a queue leaves it behind in its thread (`caller`).
 """
 
 import asyncio
+import sys
 import threading
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import dropwhile
+from traceback import walk_stack
+from types import FrameType, TracebackType
 from typing import Any
 
 from raycons.features.user_functions.children import Children
-from raycons.features.user_functions.stacks import frames_of_task, frames_of_thread, timeout_error
 from raycons.features.user_functions.starts import current_deadline as current_deadline  # noqa: PLC0414
 from raycons.features.user_functions.starts import follow_starts
+from raycons.runtime.serialization.origins import is_user_file
 from raycons.util import thread_locks
 
 LATE_S = 0.1  # a timer that fires later shows that something has held up all calls
 CANCEL_S = 0.5  # for a cancelled coroutine to end
 POLL_S = 0.01  # the shortest time between two looks at a clock, which may stand still
+Frames = Sequence[tuple[FrameType, int]]  # with their lines, the outermost first
+
+_BEFORE_THE_CALL = ("raycons", "asyncio", "concurrent", "contextlib", "threading", "uvloop")
 
 
 class Deadline:
@@ -127,3 +134,46 @@ async def within(deadline: Deadline | None, awaitable: Awaitable[Any]) -> Any:
         if errors:
             task.uncancel()
             deadline.children.kill()
+
+
+def timeout_error(at_most_s: float, frames: Frames = ()) -> TimeoutError:
+    """The error of an overdue call, whose traceback has the call's part of these frames."""
+    words = f"the attempt took longer than at_most={at_most_s:g} s"
+    first = next((at for at, each in enumerate(frames) if _package_of(each[0]) == "raycons"), 0)
+    frames = [*dropwhile(lambda each: _package_of(each[0]) in _BEFORE_THE_CALL, frames[first:])]
+    own = [
+        (frame, line)
+        for frame, line in frames
+        if is_user_file(frame.f_code.co_filename) and _package_of(frame) != "raycons"
+    ]
+    for frame, line in (own or frames)[-1:]:
+        words += f", in {frame.f_code.co_name} at {frame.f_code.co_filename}:{line}"
+    traceback = None
+    for frame, line in reversed(frames):
+        traceback = TracebackType(traceback, frame, -1, line)
+    return TimeoutError(words).with_traceback(traceback)
+
+
+def _package_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
+
+
+def frames_of_thread(ident: int) -> Frames:
+    """Where a thread is."""
+    frame = sys._current_frames().get(ident)
+    return [] if frame is None else [*walk_stack(frame)][::-1]
+
+
+def frames_of_task(task: asyncio.Task[Any]) -> Frames:
+    """Where a task waits, or blocks its event loop."""
+    awaited: Any = task.get_coro()
+    if awaited.cr_running:  # then its frames are on the stack of a thread
+        for stack in map(frames_of_thread, sys._current_frames()):
+            for at, (frame, _) in enumerate(stack):
+                if frame is awaited.cr_frame:
+                    return stack[at:]
+    frames = []
+    while waiting := getattr(awaited, "cr_frame", None):
+        frames.append((waiting, waiting.f_lineno))
+        awaited = awaited.cr_await
+    return frames

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from raycons.errors import BadArgument, JobDeleted
 from raycons.features.jobs.maps.core.bitmaps import (
     PAGE,
+    DoneBitmap,
     bitmap_ranges,
     bitmaps_by_page,
     from_bytes,
@@ -22,7 +23,6 @@ from raycons.features.jobs.maps.core.bitmaps import (
     range_bitmap,
     to_bytes,
 )
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
 from raycons.features.jobs.maps.core.execution import ResultRecord, StoreResults, UnitResult
 from raycons.features.jobs.maps.storage.outcomes import is_transient_failure
 from raycons.features.jobs.maps.storage.records import BatchRecords, inlined_value

@@ -13,8 +13,7 @@ from raycons.features.jobs.maps.bar import ProgressBar, find_display
 from raycons.features.jobs.maps.handle import retry_until_timeout
 from raycons.features.jobs.maps.inputs.contents import ContentOf
 from raycons.features.jobs.maps.inputs.counts import InputCounts, describe_counts, print_counts
-from raycons.features.jobs.maps.inputs.iterables import iterables_of
-from raycons.features.jobs.maps.inputs.limit import InputLimit
+from raycons.features.jobs.maps.inputs.iterables import InputLimit, iterables_of
 from raycons.features.jobs.maps.progress import progress_of
 from raycons.features.jobs.maps.provenance import IfChanged
 from raycons.features.jobs.maps.running.coordinator import ensure_coordinator, start_coordinator

@@ -28,11 +28,10 @@ import msgspec
 from msgspec.structs import replace
 
 from raycons.errors import BadArgument, JobDeleted
-from raycons.features.jobs.maps.core.bitmaps import PAGE, bitmap_of
-from raycons.features.jobs.maps.core.checkpoint import Checkpoint
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
+from raycons.features.jobs.maps.core.bitmaps import PAGE, DoneBitmap, bitmap_of
 from raycons.features.jobs.maps.core.execution import StoreResults, UnitResult, store_effect_for
 from raycons.features.jobs.maps.failures import remove_results
+from raycons.features.jobs.maps.storage.checkpoint_records import Checkpoint
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.result_records import PageState
 from raycons.features.jobs.maps.storage.selection import UnitSelection

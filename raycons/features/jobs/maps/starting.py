@@ -33,8 +33,8 @@ from raycons.features.jobs.maps.core.bitmaps import PAGE
 from raycons.features.jobs.maps.inputs.contents import ContentOf, copy_results, digest_new_units
 from raycons.features.jobs.maps.inputs.counts import InputCounts, count_inputs
 from raycons.features.jobs.maps.inputs.digests import DigestedInput, InputHasher
+from raycons.features.jobs.maps.inputs.iterables import InputLimit
 from raycons.features.jobs.maps.inputs.keying import add_keys
-from raycons.features.jobs.maps.inputs.limit import InputLimit
 from raycons.features.jobs.maps.inputs.matching import (
     MAX_BUFFERED_BYTES,
     InputMatcher,

@@ -16,8 +16,7 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.errors import RayconsError
-from raycons.features.jobs.maps.core.bitmaps import PAGE
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
+from raycons.features.jobs.maps.core.bitmaps import PAGE, DoneBitmap
 from raycons.features.jobs.maps.core.summary import PageSummary
 from raycons.features.jobs.maps.storage.indexing import errors_by_page
 from raycons.features.jobs.maps.storage.records import BatchRecords

@@ -6,18 +6,21 @@ exits before the batch has finished, it prints whether the batch will continue.
 
 import asyncio
 import os
+import sys
 
 from raycons.features.jobs.maps import exit_notice
 from raycons.features.jobs.maps.running.coordinator import start_job_coordinator
 from raycons.features.jobs.maps.running.jobs import this_job
-from raycons.features.jobs.maps.running.prints import show_prints
 from raycons.features.jobs.maps.storage.keys import WAITERS
 from raycons.features.jobs.maps.storage.leased_keys import LeasedKey
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.runtime.client.shell import AsyncClient
+from raycons.runtime.ray_internals.patches import show_other_jobs
+from raycons.util.formatting import printable
 
 _keys: dict[tuple[AsyncClient, str], LeasedKey] = {}  # which all handles of a batch share
 _ending: set[asyncio.Task[None]] = set()  # event loops keep only weak references
+_prefixes: set[str] = set()  # of the names of workers whose output is shown
 os.register_at_fork(after_in_child=_keys.clear)
 
 
@@ -58,7 +61,7 @@ class Waiter:
         self._delete_key()
 
     async def _begin(self) -> None:
-        show_prints(self._spec)
+        _show_prints(self._spec)
         exit_notice.set_interrupted(self._id, is_interrupted=False)
         if self._spec.is_detached:
             return
@@ -73,3 +76,10 @@ class Waiter:
             task = asyncio.create_task(key.end())
             _ending.add(task)
             task.add_done_callback(_ending.discard)
+
+
+def _show_prints(spec: BatchSpec) -> None:
+    """Show the output of this batch's workers from now on, also if they are in another Ray job."""
+    _prefixes.add(printable(f"{spec.name}: "))  # see `worker_name`
+    if "ray" in sys.modules:
+        show_other_jobs(lambda name: name.startswith((*_prefixes,)))

@@ -21,9 +21,8 @@ from raycons.features.jobs.map_batches.core.batching import Batch
 from raycons.features.jobs.map_batches.core.blame import Death
 from raycons.features.jobs.map_batches.core.contract import Outcome
 from raycons.features.jobs.map_batches.core.slots import CallSlots, OpenShard, Recalled
-from raycons.features.jobs.maps.core.bitmaps import bitmap_of
+from raycons.features.jobs.maps.core.bitmaps import DoneBitmap, bitmap_of
 from raycons.features.jobs.maps.core.blame import DeathCause, WorkerDeath
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
 from raycons.features.jobs.maps.core.execution import Call, RunExecution, UnitResult
 from raycons.features.jobs.maps.core.planner import Run, RunReport
 from raycons.features.jobs.maps.core.runs import RunOptions

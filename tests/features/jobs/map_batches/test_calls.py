@@ -17,8 +17,7 @@ from raycons.features.jobs.input_files.tables.reading import read_shard
 from raycons.features.jobs.input_files.tables.shards import BadRow, Rows
 from raycons.features.jobs.map_batches.core.blame import Limits
 from raycons.features.jobs.map_batches.core.contract import Stuck
-from raycons.features.jobs.map_batches.running.calls import CallOptions, FunctionCalls
-from raycons.features.jobs.map_batches.running.run_thread import RunThread
+from raycons.features.jobs.map_batches.running.calls import CallOptions, FunctionCalls, RunThread
 from raycons.features.jobs.map_batches.running.worker import ShardWorker, WorkerOptions
 from raycons.features.user_functions.deadlines import Deadline, clock_stopped
 from raycons.features.user_functions.loops import SharedEventLoop

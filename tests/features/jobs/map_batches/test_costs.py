@@ -17,8 +17,8 @@ import pytest
 from raycons import BadArgument, File
 from raycons.features.jobs.input_files import buckets, ranges
 from raycons.features.jobs.input_files.tables import parquet, reading, text
-from raycons.features.jobs.input_files.tables.line_index import line_index
 from raycons.features.jobs.input_files.tables.parquet import Bookmark
+from raycons.features.jobs.input_files.tables.records import line_index
 from raycons.features.jobs.input_files.tables.shards import ReadPlan, Rows, Shard
 from raycons.features.jobs.map_batches.core.output import Output
 from raycons.features.jobs.map_batches.output import row_encoding, spilling

@@ -11,10 +11,8 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import NamedTuple
 
-from raycons.features.jobs.maps.core.bitmaps import PAGE, bitmap_of, offsets_of
+from raycons.features.jobs.maps.core.bitmaps import PAGE, DoneBitmap, bitmap_of, offsets_of
 from raycons.features.jobs.maps.core.blame import AttemptHistory, DeathCause, WorkerDeath
-from raycons.features.jobs.maps.core.checkpoint import Checkpoint, after_save
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
 from raycons.features.jobs.maps.core.execution import Call, RunExecution, StoreResults, UnitResult
 from raycons.features.jobs.maps.core.live_runs import LiveRuns
 from raycons.features.jobs.maps.core.planner import (
@@ -25,6 +23,7 @@ from raycons.features.jobs.maps.core.planner import (
     RunReport,
 )
 from raycons.features.jobs.maps.core.runs import RunOptions, RunStatus
+from raycons.features.jobs.maps.storage.checkpoint_records import Checkpoint, after_save
 from raycons.features.jobs.maps.storage.plans import RUNS_PER_PLANNER
 from raycons.features.jobs.maps.storage.selection import UnitSelection
 

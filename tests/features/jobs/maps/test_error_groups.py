@@ -12,8 +12,7 @@ import pytest
 from raycons.errors import BadArgument
 from raycons.features.jobs.maps import failures, summing
 from raycons.features.jobs.maps.core import error_index
-from raycons.features.jobs.maps.core.bitmaps import PAGE, range_bitmap
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
+from raycons.features.jobs.maps.core.bitmaps import PAGE, DoneBitmap, range_bitmap
 from raycons.features.jobs.maps.core.execution import ResultRecord, StoreResults, UnitResult
 from raycons.features.jobs.maps.errors import error_groups, failed_units, first_errors
 from raycons.features.jobs.maps.failures import retry_failures, retry_some, units_at

@@ -4,8 +4,7 @@ from typing import Any
 
 import pytest
 
-from raycons.features.jobs.maps.core.bitmaps import PAGE, from_bytes, range_bitmap
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
+from raycons.features.jobs.maps.core.bitmaps import PAGE, DoneBitmap, from_bytes, range_bitmap
 from raycons.features.jobs.maps.core.execution import (
     RECORD_BYTES,
     STORE_EVERY_S,

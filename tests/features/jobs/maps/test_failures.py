@@ -7,8 +7,7 @@ from typing import Any
 import pytest
 
 from raycons.features.jobs.maps import failures as module
-from raycons.features.jobs.maps.core.bitmaps import range_bitmap
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
+from raycons.features.jobs.maps.core.bitmaps import DoneBitmap, range_bitmap
 from raycons.features.jobs.maps.failures import (
     clear_failures,
     list_failures,

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from raycons.features.jobs.maps.core import checkpoint
 from raycons.features.jobs.maps.core.bitmaps import PAGE
 from raycons.features.jobs.maps.core.blame import MAX_LOSSES, MIN_DEATHS, AttemptHistory
 from raycons.features.jobs.maps.core.execution import RunExecution
 from raycons.features.jobs.maps.core.live_runs import LiveRuns
 from raycons.features.jobs.maps.core.planner import MAX_RUN_S, RunPlanner
+from raycons.features.jobs.maps.storage import checkpoint_records
 from raycons.selftest.mutants.patch import Patch
 from tests.features.jobs.maps.model import EPOCHS, UNIT_S, Batch, World
 from tests.features.jobs.maps.processes import check_seed
@@ -236,7 +236,7 @@ PLANTED_BUGS: dict[str, tuple[Any, str, str, Callable[[], None]]] = {
         lambda: test_a_unit_that_kills_its_host_and_the_coordinator_is_given_up(BATCH),
     ),
     "a late save replaces a later one": (
-        checkpoint.after_save,
+        checkpoint_records.after_save,
         "from_bytes(before.saved_by) > run_number",
         "False",
         lambda: test_the_coordinator_dies_at_any_step(EVENTFUL["checkpoints"], orphans=True),
@@ -248,7 +248,7 @@ PLANTED_BUGS: dict[str, tuple[Any, str, str, Callable[[], None]]] = {
         lambda: test_a_death_after_a_new_checkpoint_does_not_count(BATCH),
     ),
     "the same checkpoint again counts as new": (
-        checkpoint.after_save,
+        checkpoint_records.after_save,
         "before.changed_by",
         "number",
         lambda: test_a_death_after_a_new_checkpoint_does_not_count(BATCH),

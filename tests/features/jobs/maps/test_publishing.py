@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from raycons.errors import BadArgument, JobCancelled, JobPaused
-from raycons.features.jobs.maps.inputs import limit
-from raycons.features.jobs.maps.inputs.limit import InputLimit
+from raycons.features.jobs.maps.inputs import iterables
+from raycons.features.jobs.maps.inputs.iterables import InputLimit
 from raycons.features.jobs.maps.progress import NO_READER, progress_of
 from raycons.features.jobs.maps.reading import AsCompletedReader, OrderedReader
 from raycons.features.jobs.maps.running.scheduler import BatchScheduler
@@ -249,7 +249,7 @@ def test_later_inputs_do_not_undo_a_cancel_or_a_pause(fields: dict[str, Any], er
 
 
 def test_endless_inputs_meet_a_limit_and_are_cancelled(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limit, "MAX_INPUTS", 10)
+    monkeypatch.setattr(iterables, "MAX_INPUTS", 10)
 
     async def story(scene: Scene) -> None:
         starting = await scene.reading(range(4), limit=InputLimit(itertools.count()))
@@ -263,9 +263,9 @@ def test_endless_inputs_meet_a_limit_and_are_cancelled(monkeypatch: pytest.Monke
 
 
 def test_only_inputs_without_a_length_have_a_limit_of_their_own() -> None:
-    InputLimit([b""]).count(limit.MAX_BYTES + 1)
+    InputLimit([b""]).count(iterables.MAX_BYTES + 1)
     with pytest.raises(BadArgument, match="not end after 2 GiB"):
-        InputLimit(each for each in ()).count(limit.MAX_BYTES + 1)
+        InputLimit(each for each in ()).count(iterables.MAX_BYTES + 1)
     with pytest.raises(BadArgument, match="max_inputs is -1"):
         InputLimit([], -1)
 

@@ -8,8 +8,7 @@ from unittest.mock import ANY
 import pytest
 
 from raycons.errors import JobDeleted, NoRoom
-from raycons.features.jobs.maps.core.bitmaps import PAGE
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
+from raycons.features.jobs.maps.core.bitmaps import PAGE, DoneBitmap
 from raycons.features.jobs.maps.core.execution import ResultRecord, StoreResults, UnitResult
 from raycons.features.jobs.maps.running import monitor
 from raycons.features.jobs.maps.storage.catalogue import BatchCatalog

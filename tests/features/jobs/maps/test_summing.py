@@ -11,8 +11,7 @@ from hypothesis import strategies as st
 
 from raycons.features.jobs.maps import summing
 from raycons.features.jobs.maps.core import summary as core
-from raycons.features.jobs.maps.core.bitmaps import PAGE, range_bitmap
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
+from raycons.features.jobs.maps.core.bitmaps import PAGE, DoneBitmap, range_bitmap
 from raycons.features.jobs.maps.core.execution import StoreResults
 from raycons.features.jobs.maps.core.runs import RunningCall, RunStatus
 from raycons.features.jobs.maps.core.summary import PageSummary

@@ -12,9 +12,8 @@ import pytest
 
 from raycons import GiveUp, RetryAfter
 from raycons.features.jobs.maps.core.attribution import FailureTracker
-from raycons.features.jobs.maps.core.bitmaps import PAGE, offsets_of
+from raycons.features.jobs.maps.core.bitmaps import PAGE, DoneBitmap, offsets_of
 from raycons.features.jobs.maps.core.blame import MIN_DEATHS, WorkerDeath
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
 from raycons.features.jobs.maps.core.execution import Call, RunExecution, UnitResult
 from raycons.features.jobs.maps.core.outages import (
     LAST_ROWS_S,

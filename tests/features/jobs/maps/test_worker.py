@@ -24,7 +24,7 @@ from raycons.features.jobs.maps.running_units import running_units
 from raycons.features.jobs.maps.storage.outcomes import describe_failure
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.selection import UnitSelection
-from raycons.features.user_functions.stacks import frames_of_task, timeout_error
+from raycons.features.user_functions.deadlines import frames_of_task, timeout_error
 from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.serialization.pickles import loads
 from tests.features.jobs.maps.in_memory import create_batch, in_memory_client, results, run_all

@@ -16,7 +16,6 @@ parquet    reads a range of rows from a Parquet file
 columns    which columns are read, and the types of those in text files
 text       decompresses and decodes a file, and cuts it into lines
 records    reads a range of records from a text file, and finds the bad ones
-line_index the offsets and line numbers of records
 dialects   the syntax of CSV: delimiters, quotes and escapes
 headers    finds the delimiter and the header of CSV
 csv        parses CSV

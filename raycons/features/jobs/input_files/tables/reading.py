@@ -27,9 +27,8 @@ from raycons.features.jobs.input_files.tables.columns import (
 from raycons.features.jobs.input_files.tables.csv import CsvFile
 from raycons.features.jobs.input_files.tables.formats import format_of
 from raycons.features.jobs.input_files.tables.jsonl import JsonArrayFile, JsonLinesFile
-from raycons.features.jobs.input_files.tables.line_index import line_index
 from raycons.features.jobs.input_files.tables.options import DEFAULTS, ReadOptions
-from raycons.features.jobs.input_files.tables.records import Syntax, scan
+from raycons.features.jobs.input_files.tables.records import Syntax, line_index, scan
 from raycons.features.jobs.input_files.tables.shards import (
     TARGET_SHARDS,
     BadRow,

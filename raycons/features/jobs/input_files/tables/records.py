@@ -7,6 +7,7 @@ A block is parsed at once. If that fails, each record is checked by itself, and 
 until those that do not fit their types are alone.
 """
 
+import functools
 import itertools
 from collections.abc import Iterator, Sequence
 from typing import Protocol
@@ -14,7 +15,8 @@ from typing import Protocol
 import pyarrow as pa
 
 from raycons.features.jobs.input_files.file import File
-from raycons.features.jobs.input_files.tables.line_index import line_index, numbered_blocks
+from raycons.features.jobs.input_files.tables import text
+from raycons.features.jobs.input_files.tables.options import ReadOptions
 from raycons.features.jobs.input_files.tables.shards import BadRow, Location, Rows, Shard
 from raycons.features.jobs.input_files.tables.text import Block, Malformed, Text
 
@@ -67,10 +69,27 @@ def read(syntax: Syntax, parser: Parser, shard: Shard, start: int) -> Iterator[R
         position += len(records)
 
 
+@functools.lru_cache(maxsize=64)
+def line_index(_file: File, _options: ReadOptions) -> dict[int, int]:
+    """Return this process's sparse index of a file: line numbers, by the offsets of records.
+
+    Only the text before a record shows its line number, and in CSV whether it is inside quotes.
+    With the index, a process scans that text once at most, and not at all if the job has stored an
+    index. Any thread may add entries.
+    """
+    return {}
+
+
 def scan(syntax: Syntax, offset: int) -> Iterator[tuple[int, Block]]:
-    """Yield each block after its line number, from a record on that begins by this offset."""
+    """Yield each block after its line number, from the last known record up to `offset` on."""
     index = line_index(syntax.file, syntax.text.options) if syntax.text.is_plain else {}
-    return numbered_blocks(index, (syntax.start, syntax.first_line), offset, syntax.blocks_at)
+    earlier = (entry for entry in index.copy().items() if entry[0] <= offset)
+    known, line = max(earlier, default=(syntax.start, syntax.first_line))
+    for block in syntax.blocks_at(known):
+        if block.offset >= known + text.CHUNK_BYTES // 2:
+            index[known := block.offset] = line
+        yield line, block
+        line += block.data.count(b"\n")
 
 
 def locate(syntax: Syntax, shard: Shard, positions: Sequence[int]) -> list[Location]:

@@ -2,7 +2,6 @@
 
 parquet       the data files, with their footers and their records of calls
 schemas       finds a common schema for results whose schemas differ
-features      Hugging Face's description of the columns
 nested_types  walks nested types, and replaces those that Parquet readers fail on
 row_encoding  encodes input rows as bytes, for their digests
 spilling      spills a generator's results to a temporary file

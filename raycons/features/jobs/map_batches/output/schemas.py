@@ -1,7 +1,10 @@
 """Finds a common Arrow schema for results whose schemas differ, and converts results to it."""
 
+import json
 import warnings
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -10,7 +13,6 @@ import pyarrow.compute as pc
 from raycons.features.jobs.input_files.tables import json_values
 from raycons.features.jobs.input_files.tables.columns import has_null
 from raycons.features.jobs.map_batches.core.contract import SchemaConflict
-from raycons.features.jobs.map_batches.output.features import shared_features
 from raycons.features.jobs.map_batches.output.nested_types import (
     children,
     has_unreadable_nulls,
@@ -29,6 +31,7 @@ _ADVICE = (
     'return one type, or pass schema=; if you edited the function, pass if_changed="redo" to '
     "recompute the earlier rows"
 )
+_FEATURES = b"huggingface"  # of a schema: Hugging Face's description of each column
 
 
 def unify(schemas: Iterable[pa.Schema]) -> pa.Schema:
@@ -47,7 +50,7 @@ def unify(schemas: Iterable[pa.Schema]) -> pa.Schema:
     for name, found in fields.items():
         if len(found) < max(len(with_rows), 1):
             found.append(pa.field(name, pa.null()))
-    metadata = shared_features(with_rows) | _shared_metadata(with_rows) if with_rows else NO_ROWS
+    metadata = _shared_features(with_rows) | _shared_metadata(with_rows) if with_rows else NO_ROWS
     return pa.schema(map(_common_field, fields.values()), metadata or None)
 
 
@@ -250,3 +253,32 @@ def _as_lists(tensors: pa.FixedShapeTensorArray) -> pa.Array:
     for inner in reversed(shape[1:]):
         values = pa.FixedSizeListArray.from_arrays(values, inner)
     return pa.FixedSizeListArray.from_arrays(values, shape[0], mask=storage.is_null())
+
+
+def without_stale_features(schema: pa.Schema, given: pa.Schema) -> pa.Schema:
+    """Drop the features that a result inherits for columns which it lacks, or has retyped."""
+    if not (features := _features(schema)) or features != _features(given):
+        return schema
+    before = dict(zip(given.names, given.types, strict=True))
+    same = {it.name for it in schema if it.type in (before.get(it.name), pa.null())}
+    kept = {name: it for name, it in features.items() if name in same}
+    if kept == features:
+        return schema
+    return schema.with_metadata(schema.metadata | _features_entry(kept))
+
+
+def _shared_features(schemas: Sequence[pa.Schema]) -> dict[bytes, bytes]:
+    """Return the metadata for the features that all schemas agree on."""
+    first, *others = map(_features, schemas)
+    kept = {name: it for name, it in first.items() if all(it == each.get(name) for each in others)}
+    return _features_entry(kept) if kept else {}
+
+
+def _features(schema: pa.Schema) -> dict[str, Any]:
+    with suppress(KeyError, TypeError, ValueError):
+        return dict(json.loads(schema.metadata[_FEATURES])["info"]["features"])
+    return {}
+
+
+def _features_entry(features: dict[str, Any]) -> dict[bytes, bytes]:
+    return {_FEATURES: json.dumps({"info": {"features": features}}).encode()}

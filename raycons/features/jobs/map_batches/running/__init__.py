@@ -2,7 +2,6 @@
 
 worker       the batch's function, which runs an attempt of a shard on real files
 pipeline     keeps several shards of a run open
-run_thread   runs the calls on the thread that created the user's instance
 calls        calls the user's function, while the attempt continues in another thread
 conversion   converts rows to the function's `batch_format`, and its results back
 passthrough  recognizes the columns that the function returns unchanged

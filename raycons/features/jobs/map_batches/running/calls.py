@@ -5,6 +5,7 @@ The attempt meanwhile reads the next rows, writes parts, and finds a call that i
 
 import asyncio
 import contextvars
+import threading
 import time
 import traceback
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -34,7 +35,6 @@ from raycons.features.jobs.map_batches.output.schemas import conform_and_warn
 from raycons.features.jobs.map_batches.output.spilling import ResultBuffer
 from raycons.features.jobs.map_batches.running.conversion import BatchFormat, from_batch, to_batch
 from raycons.features.jobs.map_batches.running.ray_tensors import with_arrow_tensors
-from raycons.features.jobs.map_batches.running.run_thread import RunThread
 from raycons.features.jobs.maps.running.watchdog import is_stuck
 from raycons.features.jobs.maps.running.worker import is_worker_exit
 from raycons.features.jobs.maps.storage.outcomes import type_and_message
@@ -43,6 +43,7 @@ from raycons.features.user_functions.deadlines import Deadline, current_deadline
 from raycons.features.user_functions.failures import decisive
 from raycons.features.user_functions.loops import SharedEventLoop
 from raycons.features.user_functions.symptoms import Symptom, symptom_of
+from raycons.util import thread_locks
 from raycons.util.masking import masked
 
 LOOK_S = 0.1  # between two looks at the clocks of the calls
@@ -71,6 +72,54 @@ class CallOptions(NamedTuple):
         """Convert a result of the call with these rows. Raises GiveUp and SchemaConflict."""
         table = from_batch(result, rows, keeps_columns=keeps_columns)
         return conform_and_warn(table, decode_schema(self.schema)) if self.schema else table
+
+
+class RunThread:
+    """Makes calls, or runs their event loop, while other threads do all else.
+
+    It is the thread of the run, which has made the instance, and whose task Ray knows.
+    """
+
+    def __init__(self) -> None:
+        self.loop: asyncio.AbstractEventLoop | None = None  # in `serve_on_loop`
+        self._calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+
+    def submit(self, call: Callable[[], None]) -> None:
+        """Have `serve` make this call."""
+        self._calls.put(call)
+
+    def serve(self, work: Callable[[], None]) -> None:
+        """Make the submitted calls until `work` returns or raises, in another thread."""
+        outcome = _in_thread(work)
+        outcome.add_done_callback(lambda _: self._calls.put(None))
+        while call := self._calls.get():
+            call()
+        outcome.result()
+
+    async def serve_on_loop(self, work: Callable[[], None]) -> None:
+        """Keep the event loop running until `work` returns or raises, in another thread."""
+        self.loop = asyncio.get_running_loop()
+        outcome = _in_thread(work)
+        # As the error of a task, SystemExit would end the loop.
+        ended: Future[None] = thread_locks.Future()
+        outcome.add_done_callback(lambda _: ended.set_result(None))
+        await asyncio.wrap_future(ended)
+        outcome.result()
+
+
+def _in_thread(work: Callable[[], None]) -> Future[None]:
+    outcome: Future[None] = thread_locks.Future()
+
+    def run() -> None:
+        try:
+            work()
+            outcome.set_result(None)
+        except BaseException as error:  # noqa: BLE001  the run's thread raises it
+            outcome.set_exception(error)
+
+    context = contextvars.copy_context()
+    threading.Thread(target=context.run, args=(run,), name="raycons-run", daemon=True).start()
+    return outcome
 
 
 class FunctionCalls:

@@ -12,9 +12,13 @@ import pyarrow as pa
 
 from raycons.errors import GiveUp
 from raycons.features.jobs.input_files.tables import json_values
-from raycons.features.jobs.map_batches.output.features import without_stale_features
 from raycons.features.jobs.map_batches.output.nested_types import children, map_children, walk
-from raycons.features.jobs.map_batches.output.schemas import NO_ROWS, inferred_field, readable
+from raycons.features.jobs.map_batches.output.schemas import (
+    NO_ROWS,
+    inferred_field,
+    readable,
+    without_stale_features,
+)
 from raycons.features.jobs.map_batches.running.passthrough import original_cells, portable
 from raycons.features.jobs.map_batches.running.ray_tensors import ragged_tensors
 from raycons.features.jobs.maps.tables.shapes import EXACT_IN_FLOAT

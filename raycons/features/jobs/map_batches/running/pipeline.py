@@ -13,7 +13,7 @@ from typing import Any
 from raycons.features.jobs.map_batches.core.attempt import PART_BYTES
 from raycons.features.jobs.map_batches.core.slots import CallSlots, OpenShard
 from raycons.features.jobs.map_batches.running.calls import FunctionCalls
-from raycons.features.jobs.maps.running.row_runs import RowRun
+from raycons.features.jobs.maps.running.row_unit import RowRun
 from raycons.util import thread_locks
 
 LIMIT_S = 0.5  # between two looks at the scheduler's limit

@@ -22,9 +22,9 @@ from raycons.errors import (
     RowsFailed,
     UnitFailed,
 )
-from raycons.features.jobs.input_files.tables.line_index import line_index
 from raycons.features.jobs.input_files.tables.parquet import Bookmark
 from raycons.features.jobs.input_files.tables.reading import locate, read_shard, with_column_types
+from raycons.features.jobs.input_files.tables.records import line_index
 from raycons.features.jobs.input_files.tables.shards import BadRow, ReadPlan, Rows, Shard
 from raycons.features.jobs.map_batches.core.attempt import CallStuck, Rules, ShardAttempt
 from raycons.features.jobs.map_batches.core.blame import Blame, Death, Limits
@@ -34,11 +34,14 @@ from raycons.features.jobs.map_batches.core.lost_rows import share_of
 from raycons.features.jobs.map_batches.core.output import Output
 from raycons.features.jobs.map_batches.core.slots import OpenShard, Recalled
 from raycons.features.jobs.map_batches.output import open_output
-from raycons.features.jobs.map_batches.running.calls import LOOK_S, CallOptions, FunctionCalls
+from raycons.features.jobs.map_batches.running.calls import (
+    LOOK_S,
+    CallOptions,
+    FunctionCalls,
+    RunThread,
+)
 from raycons.features.jobs.map_batches.running.pipeline import ShardPipeline
-from raycons.features.jobs.map_batches.running.run_thread import RunThread
-from raycons.features.jobs.maps.running.row_runs import RowFunction, RowRun
-from raycons.features.jobs.maps.running.row_unit import RowUnit, Superseded
+from raycons.features.jobs.maps.running.row_unit import RowFunction, RowRun, RowUnit, Superseded
 from raycons.features.jobs.maps.running.worker import CannotRun
 from raycons.features.jobs.maps.storage.outcomes import type_and_message
 from raycons.features.jobs.maps.storage.row_records import UnitRows

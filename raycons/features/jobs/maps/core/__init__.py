@@ -11,11 +11,9 @@ stealing      a work-stealing planner, for units of many rows
 execution     executes one run in its worker
 live_runs     tracks the runs in progress, and enforces their time limits
 retries       counts pending retries, and whether other attempts still succeed
-checkpoint    decides which of a unit's checkpoints is the latest
 durations     a histogram of the units' durations
 timeline      the number of finished units over time
-done_bitmap   which units of a page have a result
 summary       the totals of finished pages
 error_index   maps groups of errors to their failed units
-bitmaps       sets of units, as the bits of an integer
+bitmaps       sets of units, as the bits of an integer; which units of a page have a result
 """

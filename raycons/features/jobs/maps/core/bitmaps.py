@@ -7,6 +7,9 @@ A set of 1,000 units has 125 bytes, and set operations are those of integers:
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+import msgspec
 
 PAGE = 1000  # units; part of the format of stored batches
 
@@ -81,3 +84,33 @@ def to_bytes(units: int) -> bytes:
 def from_bytes(data: bytes) -> int:
     """The inverse of `to_bytes`."""
     return int.from_bytes(data, "little")
+
+
+class DoneBitmap(NamedTuple):
+    """The units of a page with a result.
+
+    A worker stores results and the new done bitmap of their page in one transaction, which the
+    store refuses if another worker has changed the done bitmap since. So a unit has one result,
+    even if several workers have run it, and the results of two records never overlap.
+    """
+
+    recorded: int = 0
+    failed: int = 0  # the part of `recorded` whose result is a failure
+
+    def within(self, units: int) -> DoneBitmap:
+        """The part for this set of units."""
+        return DoneBitmap(self.recorded & units, self.failed & units)
+
+    def encode(self) -> bytes:
+        """The stored form.
+
+        >>> DoneBitmap.decode(DoneBitmap(0b111, 0b10).encode())
+        DoneBitmap(recorded=7, failed=2)
+        """
+        return msgspec.msgpack.encode([*map(to_bytes, self)])
+
+    @classmethod
+    def decode(cls, data: bytes) -> DoneBitmap:
+        """The done bitmap with this stored form. Fields that a later release adds are ignored."""
+        recorded, failed, *_ = msgspec.msgpack.decode(data, type=list[bytes])
+        return cls(from_bytes(recorded), from_bytes(failed))

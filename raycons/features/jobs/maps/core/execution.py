@@ -28,12 +28,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from raycons.features.jobs.maps.core.bitmaps import (
     PAGE,
+    DoneBitmap,
     bitmap_of,
     bitmap_ranges,
     offsets_of,
     to_bytes,
 )
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
 from raycons.features.jobs.maps.core.durations import Durations
 from raycons.features.jobs.maps.core.planner import MAX_RUN_S, Run, RunReport
 from raycons.features.jobs.maps.core.retries import RetryCounts, count_retries, retry_after

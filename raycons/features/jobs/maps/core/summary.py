@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
+from raycons.features.jobs.maps.core.bitmaps import DoneBitmap
 from raycons.features.jobs.maps.core.error_index import GroupSums, PageErrors
 
 MAX_GAPS = 64  # a reader sends a request for each

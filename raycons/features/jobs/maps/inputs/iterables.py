@@ -5,6 +5,7 @@ function as its arguments, and so does `key_function`.
 """
 
 import inspect
+import math
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -15,10 +16,14 @@ from raycons.errors import BadArgument
 from raycons.features.user_functions.kinds import is_callable_class
 from raycons.runtime.serialization import type_hints
 from raycons.util.formatting import brief
+from raycons.util.numeric import whole_number
 
 Key = Callable[..., object] | str | None
 
 _POSITIONAL = inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD
+# For inputs that do not know their length, such as a generator.
+MAX_INPUTS = 5_000_000
+MAX_BYTES = 2 << 30
 
 
 class _Several:
@@ -119,3 +124,39 @@ def parameter_names(code: Any, count: int) -> tuple[str, ...]:
         found = type_hints.signature(code).parameters.values()
         names = [each.name for each in found if each.kind in _POSITIONAL]
     return tuple(names[:count] if len(names) >= count else (f"input_{n}" for n in range(count)))
+
+
+class InputLimit:
+    """Counts the inputs of one `map`, and stops endless ones before they fill the disks."""
+
+    def __init__(self, inputs: object = (), max_inputs: Any = None) -> None:
+        """See `cluster.map` for both; raises BadArgument."""
+        self.is_exceeded = False
+        self._count = self._size_bytes = 0
+        self._max_inputs = self._max_bytes = math.inf
+        if max_inputs is not None:
+            count = whole_number(max_inputs)
+            if count is None or count < 0:
+                raise BadArgument(
+                    f"max_inputs is {max_inputs!r}; expected a positive integer, or 0 for no limit"
+                )
+            self._max_inputs = count or math.inf
+        elif length_hint(inputs, -1) < 0:
+            self._max_inputs, self._max_bytes = MAX_INPUTS, MAX_BYTES
+
+    def count(self, size_bytes: int) -> None:
+        """Count the next input; raises BadArgument if it is one too many."""
+        self._count += 1
+        self._size_bytes += size_bytes
+        if self._count > self._max_inputs:
+            raise self._exceeded(f"{self._max_inputs:,} inputs")
+        if self._size_bytes > self._max_bytes:
+            raise self._exceeded(f"{self._max_bytes / (1 << 30):g} GiB")
+
+    def _exceeded(self, limit: str) -> BadArgument:
+        self.is_exceeded = True
+        return BadArgument(
+            f"the inputs did not end after {limit}, so their units were cancelled. For work that "
+            "keeps arriving, use a queue: cluster.queue(name). If the inputs are finite, increase "
+            "max_inputs= and call map again"
+        )

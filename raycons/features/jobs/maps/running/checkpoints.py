@@ -19,10 +19,10 @@ import msgspec
 from raycons.errors import BadArgument, ValueTooLarge
 from raycons.features.jobs.maps.core.bitmaps import PAGE
 from raycons.features.jobs.maps.core.blame import AttemptHistory
-from raycons.features.jobs.maps.core.checkpoint import after_save
 from raycons.features.jobs.maps.core.planner import Run
 from raycons.features.jobs.maps.core.streaks import Streak
 from raycons.features.jobs.maps.provenance import CodeVersionFence
+from raycons.features.jobs.maps.storage.checkpoint_records import after_save
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.row_records import UnitRows
 from raycons.features.jobs.maps.storage.spec import BatchSpec
@@ -55,7 +55,7 @@ class Checkpoints:
     present: set[int]  # the units that have one
     # Takes whether there are failures. Raises if results cannot be trusted, and must not be stored.
     check: Callable[[bool], Awaitable[None]]
-    streak: Streak | None
+    streak: Streak | None = None
 
     def __post_init__(self) -> None:
         self.began_at = time.monotonic()  # of the run

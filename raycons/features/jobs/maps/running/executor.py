@@ -26,10 +26,9 @@ from raycons.features.jobs.maps.running.contract import (
     WorkerLost,
 )
 from raycons.features.jobs.maps.running.cpu_loans import NO_CPU, CpuLoan
-from raycons.features.jobs.maps.running.demand import AutoscalerDemand
+from raycons.features.jobs.maps.running.demand import AutoscalerDemand, PendingWorkers
 from raycons.features.jobs.maps.running.instances import MAX_RUNS, ActorPool
 from raycons.features.jobs.maps.running.nodes import AvoidedNodes, is_gone
-from raycons.features.jobs.maps.running.pending_workers import PendingWorkers
 from raycons.features.jobs.maps.running.permits import recall_permits
 from raycons.features.jobs.maps.running.ray_options import (
     RayOptions,

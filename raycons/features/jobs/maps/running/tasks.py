@@ -7,25 +7,30 @@ import pickle
 import socket
 import time
 from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from raycons.features.jobs.maps.core.planner import Run, RunReport
 from raycons.features.jobs.maps.running.contract import UnattributedDeath, WorkerDied
-from raycons.features.jobs.maps.running.hooks import working_for
-from raycons.features.jobs.maps.running.ray_options import (
-    drop_inherited_variables,
-)
+from raycons.features.jobs.maps.running.cpu_loans import CpuLender
+from raycons.features.jobs.maps.running.cpus import FreedCpu
+from raycons.features.jobs.maps.running.permits import PermitStock
+from raycons.features.jobs.maps.running.ray_options import drop_inherited_variables
 from raycons.features.jobs.maps.running.variables import receive_variables
 from raycons.features.jobs.maps.running.versions import version_check
 from raycons.features.jobs.maps.running.worker import BatchWorker, CannotRun
 from raycons.features.jobs.maps.storage.row_records import Ending
 from raycons.features.jobs.maps.storage.spec import BatchSpec
+from raycons.features.rate_limits import loans
 from raycons.features.rate_limits.loans import return_unused_permits
+from raycons.runtime.client import long_waits
 from raycons.runtime.client.blocking import BlockingClient
+from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.hosts import install_raycons
 from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
 from raycons.runtime.cluster.ray_connection.shipping import lacks_raycons, worker_runtime_env
 from raycons.runtime.cluster.task_clients import with_client
+from raycons.util import thread_locks
 
 WorkerProcess = tuple[str, str, int]  # its Ray node, its host and its pid
 
@@ -33,6 +38,8 @@ UNEXPLAINED = "its process has crashed or was killed, perhaps for lack of memory
 KILL_S = 30.0  # for which a process that is replaced waits to be killed
 
 _bringing = asyncio.Lock()
+_lock = thread_locks.Lock()
+_threads = 0  # that work for a batch; an actor has several, all for the same one
 
 
 def carry_out(cluster: str, id: str, attempts: int, code: int, run: Run) -> RunReport:
@@ -67,10 +74,40 @@ def _with_worker[T](
     _set_variables()
 
     def work(client: BlockingClient) -> T:
-        with working_for(client, id):
+        with _working_for(client, id):
             return call(_worker(client, id, attempts, code))
 
     return with_client(cluster, work)
+
+
+@contextmanager
+def _working_for(client: BlockingClient, id: str) -> Iterator[None]:
+    """Follow the waits and permits of all handles. Ray may use the process for others later."""
+    global _threads
+    with _lock:
+        long_waits.handler, loans.may_keep_stock = _freed_cpu(client), _stock(client, id).may_keep
+        _threads += 1
+    try:
+        yield
+    finally:
+        with _lock:
+            _threads -= 1
+            if not _threads:
+                long_waits.handler = loans.may_keep_stock = None
+
+
+@functools.lru_cache(maxsize=1)
+def _freed_cpu(client: BlockingClient) -> FreedCpu:
+    return FreedCpu(CpuLender(client.run(_itself)))
+
+
+@functools.lru_cache(maxsize=4)
+def _stock(client: BlockingClient, id: str) -> PermitStock:
+    return PermitStock(client.run(_itself), id)
+
+
+async def _itself(client: AsyncClient) -> AsyncClient:
+    return client
 
 
 @functools.lru_cache(maxsize=4)  # a process may work for several batches in turn

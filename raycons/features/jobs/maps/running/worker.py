@@ -30,14 +30,14 @@ from raycons.features.jobs.maps.provenance import CodeChanged, CodeVersionFence
 from raycons.features.jobs.maps.running.checkpoints import Checkpoints
 from raycons.features.jobs.maps.running.lanes import CallExecutors, ConcurrentCalls, UserFunction
 from raycons.features.jobs.maps.running.monitor import Monitor, retry_while_full
-from raycons.features.jobs.maps.running.row_runs import RowFunction, RowRun
+from raycons.features.jobs.maps.running.row_unit import RowFunction, RowRun
 from raycons.features.jobs.maps.running.watchdog import Watchdog
 from raycons.features.jobs.maps.storage.outcomes import encode_failure
 from raycons.features.jobs.maps.storage.records import BatchRecords, inlined_value
+from raycons.features.user_functions.deadlines import timeout_error
 from raycons.features.user_functions.kinds import instance_of, is_callable_class
 from raycons.features.user_functions.loops import SharedEventLoop
 from raycons.features.user_functions.script import Script
-from raycons.features.user_functions.stacks import timeout_error
 from raycons.runtime.client.blocking import BlockingClient
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.serialization.pickles import loads

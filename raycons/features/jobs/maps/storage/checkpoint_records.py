@@ -1,16 +1,44 @@
-"""The stored checkpoints of a batch's units; `core.checkpoint` has the rules."""
+"""The stored checkpoints of a batch's units, and which save may replace one.
+
+Saves are ordered by the numbers of their runs, which begin with a revision of the store (`plans`).
+So a worker that was given up for dead cannot replace what a later attempt has saved. The numbers of
+attempts would tie, because many deaths cost none.
+"""
 
 from collections.abc import AsyncIterator
 
 import msgspec
 
-from raycons.features.jobs.maps.core.checkpoint import Checkpoint
+from raycons.features.jobs.maps.core.bitmaps import from_bytes, to_bytes
 from raycons.features.jobs.maps.storage.keys import Records, unit_of_key
 from raycons.features.kv.transactions import Condition, Step
 
 CHECKPOINTS_PER_READ = 4  # each with up to 1 MB
 
-_decode = msgspec.msgpack.Decoder(Checkpoint).decode
+
+class Checkpoint(msgspec.Struct, frozen=True, array_like=True):
+    """What an attempt has saved. The numbers of runs are too large for the integers of msgpack."""
+
+    saved_by: bytes  # the number of the last run that has saved
+    changed_by: bytes  # that of the last run that has saved another value than it found
+    version: bytes  # of the code that has saved it; see `provenance`
+    value: bytes  # pickled
+
+    def is_new_in(self, run_number: int) -> bool:
+        """Whether this run has brought the unit forward."""
+        return from_bytes(self.changed_by) == run_number
+
+
+def after_save(
+    before: Checkpoint | None, value: bytes, run_number: int, version: bytes = b""
+) -> Checkpoint | None:
+    """The checkpoint after a run has saved this value; None: a later run has saved before."""
+    number = to_bytes(run_number)
+    if before is not None and from_bytes(before.saved_by) > run_number:
+        return None
+    if before is not None and before.value == value:
+        return Checkpoint(number, before.changed_by, version, value)
+    return Checkpoint(number, number, version, value)
 
 
 class CheckpointRecords(Records):
@@ -25,13 +53,13 @@ class CheckpointRecords(Records):
     async def get(self, unit: int) -> tuple[int, Checkpoint | None]:
         """The checkpoint of a unit, after the revision that has stored it; 0: there is none."""
         entry = await self._kv.get_entry(self._key(unit))
-        return (0, None) if entry is None else (entry.mod_revision, _decode(entry.value or b""))
+        return (0, None) if entry is None else (entry.mod_revision, _decode(entry.value))
 
     async def scan(self) -> AsyncIterator[tuple[int, Checkpoint]]:
         """All checkpoints, each after its unit."""
         prefix = self._keys.data + b"saved/"
         async for entry in self._kv.scan(prefix=prefix, page=CHECKPOINTS_PER_READ):
-            yield unit_of_key(entry.key), _decode(entry.value or b"")
+            yield unit_of_key(entry.key), _decode(entry.value)
 
     async def put(
         self, unit: int, checkpoint: Checkpoint, revision: int, *conditions: Condition
@@ -51,3 +79,7 @@ class CheckpointRecords(Records):
 
     def _key(self, unit: int) -> bytes:
         return self._keys.unit_key("saved", unit)
+
+
+def _decode(data: bytes | None) -> Checkpoint:
+    return msgspec.msgpack.decode(data or b"", type=Checkpoint)

@@ -9,8 +9,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from raycons.errors import RayconsError
-from raycons.features.jobs.maps.core.bitmaps import PAGE
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
+from raycons.features.jobs.maps.core.bitmaps import PAGE, DoneBitmap
 from raycons.features.jobs.maps.core.error_index import PageErrors, within
 from raycons.features.jobs.maps.core.execution import ResultRecord
 from raycons.features.jobs.maps.storage.outcomes import failure_text

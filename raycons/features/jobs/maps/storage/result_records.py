@@ -5,8 +5,7 @@ from collections.abc import AsyncIterator, Iterable
 from typing import NamedTuple
 
 from raycons.errors import Compacted
-from raycons.features.jobs.maps.core.bitmaps import PAGE
-from raycons.features.jobs.maps.core.done_bitmap import DoneBitmap
+from raycons.features.jobs.maps.core.bitmaps import PAGE, DoneBitmap
 from raycons.features.jobs.maps.core.execution import ResultRecord, StoreResults, UnitResult
 from raycons.features.jobs.maps.core.summary import PageSummary
 from raycons.features.jobs.maps.storage.encoding import decode_list, encode_list
