@@ -43,7 +43,7 @@ class _PendingResults:
             self.count_left += units.bit_count()
         self.liveness.selection = before.joined(selection)
         self.units = self.liveness.selection.units
-        vars(self).pop("numbers", None)
+        vars(self).pop("positions", None)
         return bool(added)
 
     @cached_property
@@ -61,7 +61,6 @@ class _PendingResults:
         ]
 
     def mark_delivered(self, results: Iterable[tuple[int, UnitResult]]) -> None:
-        """Note that these were taken."""
         for unit, _ in results:
             self._left[unit // PAGE] ^= 1 << unit % PAGE
             self.count_left -= 1
@@ -96,7 +95,6 @@ class ResultReader(ABC):
 
     @property
     def name(self) -> str:
-        """The name of the batch."""
         return self._spec.name
 
     def position_of(self, unit: int) -> int:

@@ -328,3 +328,17 @@ def test_the_next_program_finishes_the_keys_of_one_that_died(
 
     play(story)
     assert len(ran) == 2100
+
+
+def test_a_reader_has_the_positions_of_keyed_inputs_that_came_later() -> None:
+    async def story(scene: Scene) -> None:
+        starting = await scene.reading([7], key=abs)
+        await scene.run()
+        reading = OrderedReader(*await scene.batch())
+        assert [reading.position_of(unit) for unit, _ in await reading.next()] == [0]
+        await read(starting, [8])
+        await scene.run()
+        assert [reading.position_of(unit) for unit, _ in await reading.next()] == [1]
+        await starting.close()
+
+    play(story)
