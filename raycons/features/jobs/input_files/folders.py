@@ -106,7 +106,6 @@ class Reader:
         return data
 
     def close(self) -> None:
-        """Close the file."""
         self._opened.close()
 
 

@@ -52,7 +52,6 @@ class Results:
         self._inputs, self._rows = record.inputs, 0
 
     def to_pandas(self) -> Any:
-        """Return all rows as a DataFrame."""
         table = pa.concat_tables([*self._tables()] or [conform(pa.table({}), self._schema)])
         return to_batch(table.select(self.names), "pandas", is_writable=True)
 

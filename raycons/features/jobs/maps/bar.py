@@ -57,11 +57,9 @@ class ProgressBar:
 
     @property
     def is_due(self) -> bool:
-        """Whether it is time for `show`."""
         return self.due_at is not None and time.monotonic() >= self.due_at
 
     def show(self, progress: Progress) -> None:
-        """Show this progress."""
         if self.due_at is not None:
             self._screen.draw(self._name, progress)
             self.due_at, self.was_shown = time.monotonic() + self._screen.every_s, True

@@ -41,7 +41,6 @@ class ResultCounts(NamedTuple):
 
     @property
     def failed(self) -> int:
-        """The units that have failed."""
         return self.summary.failed + sum(each.failed.bit_count() for each in self.pages.values())
 
 

@@ -215,7 +215,6 @@ class Inference:
 
     @property
     def types(self) -> Types:
-        """The types so far."""
         types = {}
         for name, kinds in self._fitting.items():
             marks = "".join(mark for mark in ".," if (name, mark) not in self._decimals)

@@ -64,7 +64,6 @@ class Cut(msgspec.Struct, frozen=True):
     reruns: tuple[tuple[int, int, int], ...] = ()
 
     def shards(self) -> list[Shard]:
-        """Return the shards in their order."""
         spans = [Span(self.id, each) for each in self.extents]
         return [Shard(self.file, number, len(spans), span) for number, span in enumerate(spans)]
 

@@ -121,7 +121,6 @@ class OutputRecord(msgspec.Struct, frozen=True):
         return next((each for each in self.cuts[at : at + 1] if each.file == file), None)
 
     def shards(self, file: File) -> list[Shard]:
-        """Return the shards of this version of a file."""
         cut = self.cut_of(file)
         return self.plan.cut(file) if cut is None else cut.shards()
 

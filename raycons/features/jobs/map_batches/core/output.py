@@ -70,7 +70,6 @@ class Summary(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, piece: Piece) -> Summary:
-        """That of this file."""
         footer = piece.footer
         done, failed = size(footer.done), len(footer.failures)
         return cls(piece.tag, footer.source, done, failed, footer.code, piece.schema)

@@ -235,7 +235,6 @@ class EarlierCalls:
     # --- parts ------------------------------------------------------------------------------------
 
     def footer(self, part: ReusedPart) -> Footer:
-        """Return the footer of a part."""
         done = _ranges(part.positions, self._segments["rows"][part.entries])
         code = (*(part.file.code[at] for at in np.unique(self._segments["code"][part.leaders])),)
         file, number, total, span = part.shard

@@ -140,7 +140,6 @@ class AttemptHistory:
 
     @property
     def all_suspects(self) -> int:
-        """The set of all suspects."""
         return sum(self.suspects.values())
 
     def tries_of(self, units: int) -> dict[int, int]:
@@ -168,7 +167,6 @@ class AttemptHistory:
 
     @classmethod
     def decode(cls, data: bytes) -> AttemptHistory:
-        """The history with this stored form."""
         counts, given_up, stored, alone, *deaths = msgspec.msgpack.decode(data)
         tries, shared_deaths, losses = counts
         last = {at: (from_bytes(run), DeathCause[cause], why) for at, run, cause, why in deaths}

@@ -53,7 +53,6 @@ class LiveRuns:
         return run.number in self._runs and self._runs[run.number].status is not None
 
     def run(self, number: int) -> Run:
-        """The run with this number."""
         return self._runs[number].run
 
     def status(self, number: int) -> RunStatus:

@@ -104,7 +104,6 @@ class BlockedWriters:
                 each.give_up_at = min(each.give_up_at, now + LONE_WRITER_S)
 
     def ended(self, run: int) -> None:
-        """A run has ended."""
         self._runs.pop(run, None)
 
     def take_hopeless(self, now: float) -> dict[int, Replacement]:

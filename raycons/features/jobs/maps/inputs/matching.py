@@ -238,7 +238,6 @@ class InputMatcher:
         return None
 
     async def _stored_input(self, unit: int) -> bytes:
-        """The input of a unit."""
         first, inputs = self._read
         if not first <= unit < first + len(inputs):
             self._read = first, inputs = await self._records.inputs.stored_with(unit)

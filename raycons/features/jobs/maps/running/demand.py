@@ -96,7 +96,6 @@ class PendingWorkers:
         self._waiting.add(worker)
 
     def started(self, worker: Hashable, node: str = "") -> None:
-        """The worker runs."""
         if worker in self._waiting:
             self._waiting.remove(worker)
             self._started[worker] = node

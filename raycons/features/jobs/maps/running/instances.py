@@ -175,7 +175,6 @@ class ActorPool:
         return True
 
     def kill(self, actor: Any) -> None:
-        """End an actor."""
         if self._ready.pop(actor, None) is not None:
             self._free.pop(actor, None)
             self._runs.pop(actor, None)

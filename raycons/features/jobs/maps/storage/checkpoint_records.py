@@ -70,11 +70,9 @@ class CheckpointRecords(Records):
         return (await self._keys.write_if([is_same, *conditions], [step])).succeeded
 
     async def delete(self, unit: int, condition: Condition) -> None:
-        """Delete the checkpoint of a unit, if the condition holds."""
         await self._kv.txn().when(condition).then(self.deletion(unit)).commit()
 
     def deletion(self, unit: int) -> Step:
-        """The step that deletes the checkpoint of a unit."""
         return self._kv.op.delete(self._key(unit))
 
     def _key(self, unit: int) -> bytes:

@@ -63,7 +63,6 @@ class RowRecords(Records):
     """The rows of one batch."""
 
     async def put(self, unit: int, rows: UnitRows) -> None:
-        """Store the counts of a unit."""
         await self._keys.write([self.addition(unit, rows)])
 
     def addition(self, unit: int, rows: UnitRows) -> Step:
@@ -83,7 +82,6 @@ class RowRecords(Records):
             await asyncio.gather(*map(put, some))
 
     async def delete(self, units: Sequence[int]) -> None:
-        """Delete the counts of these units."""
         for some in batched(units, UNITS_AT_ONCE, strict=False):
             await self._keys.write(self._kv.op.delete(self._keys.unit_key("rows", n)) for n in some)
 

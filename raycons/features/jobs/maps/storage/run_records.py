@@ -40,7 +40,6 @@ class RunRecords(Records):
         return {unit_of_key(entry.key): entry.value or b"" for entry in found}
 
     async def plan(self, page: int) -> bytes | None:
-        """The stored plan of one page."""
         return await self._kv.get(self._keys.unit_key("plans", page))
 
     async def put_ended(self, job: str) -> None:
@@ -58,7 +57,6 @@ class RunRecords(Records):
         return await self._keys.load(b"limit", RunLimit) or RunLimit()
 
     async def put_status(self, number: int, status: RunStatus) -> None:
-        """Store the status of the run with this number."""
         key = self._keys.unit_key("runs", number)
         await self._keys.write([self._kv.op.put(key, msgspec.msgpack.encode(status))])
 

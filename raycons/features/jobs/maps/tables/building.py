@@ -52,7 +52,6 @@ class Source(NamedTuple):
     selection: UnitSelection
 
     def reader(self) -> RowReader:
-        """A reader of its rows."""
         return RowReader(self.records, self.selection, is_keyed=self.spec.is_keyed)
 
 

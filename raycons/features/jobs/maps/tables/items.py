@@ -56,7 +56,6 @@ class InputRecord(NamedTuple):
     inputs: list[bytes]  # packed
 
     def has(self, unit: int) -> bool:
-        """Whether the input of a unit is among them."""
         return 0 <= unit - self.first < len(self.inputs)
 
 

@@ -83,7 +83,6 @@ class Spool:
         )
 
     def shape_of(self, column: Column) -> Shape:
-        """The types in a column."""
         shape = self._shapes[column.part]
         if column.field is not None:
             return shape.fields[column.field]

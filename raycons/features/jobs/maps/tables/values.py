@@ -7,7 +7,6 @@ or a dictionary of plain values, whose keys are text. Any other object becomes i
 import dataclasses
 import datetime
 import os
-import sys
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import contextmanager, suppress
@@ -21,6 +20,7 @@ import msgspec
 import numpy
 
 from raycons.runtime.serialization.unreadable import Unreadable
+from raycons.runtime.user_code.contents import is_instance
 from raycons.util.formatting import brief
 
 MAX_DEPTH = 24  # readers of Parquet refuse a much deeper schema; it also ends a cycle
@@ -61,7 +61,7 @@ def fields_of(value: Any) -> dict[str, Any] | None:
 def _fields(value: Any, kind: Any) -> dict[Any, Any] | None:
     if isinstance(value, os.PathLike | Unreadable | type):  # a `raycons.File` is a dataclass
         return None
-    if isinstance(value, Mapping) or _is_of(value, "pandas", "Series"):
+    if isinstance(value, Mapping) or is_instance(value, "pandas", "Series"):
         pairs = [*value.items()]
         return found if len(found := dict(pairs)) == len(pairs) else None  # no name may repeat
     if dataclasses.is_dataclass(kind):
@@ -78,7 +78,9 @@ def _fields(value: Any, kind: Any) -> dict[Any, Any] | None:
 
 
 def _is_model(value: Any) -> bool:
-    return hasattr(type(value), "__pydantic_fields__") or _is_of(value, "pydantic", "BaseModel")
+    return hasattr(type(value), "__pydantic_fields__") or is_instance(
+        value, "pydantic", "BaseModel"
+    )
 
 
 def without_models(value: Any) -> Any:
@@ -104,10 +106,6 @@ def _without_models(value: Any, depth: int) -> Any:
 
 def _field_name(name: Any) -> str:
     return as_text(plain(name)) if name is not None else "None"
-
-
-def _is_of(value: Any, module: str, name: str) -> bool:
-    return isinstance(value, getattr(sys.modules.get(module), name, ()))
 
 
 def plain(value: Any) -> Any:
@@ -183,7 +181,7 @@ def _converted(value: Any, depth: int) -> Any:
             return encodable(str(value))
         case range():  # it may stand for billions of numbers
             return repr(value)
-        case _ if isinstance(value, Mapping) or _is_of(value, "pandas", "Series"):
+        case _ if isinstance(value, Mapping) or is_instance(value, "pandas", "Series"):
             return _plain([*value.items()], depth)  # a name repeats
         case Set():
             with suppress(TypeError):
@@ -191,13 +189,13 @@ def _converted(value: Any, depth: int) -> Any:
             return _plain([*value], depth)
         case Sequence() | deque():
             return _plain([*value], depth)
-        case _ if _is_of(value, "pandas", "DataFrame"):
+        case _ if is_instance(value, "pandas", "DataFrame"):
             return _plain(_rows_of_frame(value), depth)
-        case _ if _is_of(value, "pyarrow", "Table") or _is_of(value, "pyarrow", "RecordBatch"):
+        case _ if is_instance(value, "pyarrow", "Table", "RecordBatch"):
             return _plain(value.to_pylist(), depth)
-        case _ if _is_of(value, "polars", "DataFrame"):
+        case _ if is_instance(value, "polars", "DataFrame"):
             return _plain(value.to_dicts(), depth)
-        case _ if _is_of(value, "torch", "Tensor"):
+        case _ if is_instance(value, "torch", "Tensor"):
             tensor = value.detach().cpu()
             return _from_numpy(
                 (tensor.float() if "bfloat" in str(tensor.dtype) else tensor).numpy(), depth
