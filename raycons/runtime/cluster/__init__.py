@@ -11,7 +11,8 @@ member_actors    creates, calls and kills the members' actors
 settings         the settings of a cluster
 naming           the names of a cluster and its actors
 status           computes a cluster's status from its members' reports
-member_statuses  collects these reports
+reports          the form of these reports
+member_statuses  collects them
 troubles         finds members that serve, but could not take over from another
 objects          the status of a user's object
 integrity        what `status --verify` found, and what to do about it

@@ -15,8 +15,8 @@ from raycons.consensus.configuration import Configuration
 from raycons.errors import ClusterError, MembersMissing, RayconsError
 from raycons.runtime.cluster.hosts import HostReport, inspect_hosts
 from raycons.runtime.cluster.member_actors import ClusterSpec, MemberActors
-from raycons.runtime.cluster.member_statuses import Statuses, has_state
 from raycons.runtime.cluster.ray_connection.addresses import is_head_down
+from raycons.runtime.cluster.reports import Statuses, has_state
 from raycons.runtime.cluster.settings import ClusterSettings
 from raycons.runtime.cluster.status import has_quorum, leader_status, newest_configuration
 from raycons.runtime.member.ray_support.lookup import call_in_thread

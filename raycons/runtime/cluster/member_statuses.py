@@ -13,9 +13,10 @@ import asyncio
 import contextlib
 import enum
 from collections.abc import Awaitable, Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from raycons.errors import RayconsError
+from raycons.runtime.cluster.reports import Status
 from raycons.runtime.transport.contract import Address, PeerId
 from raycons.runtime.transport.resolving import probe
 
@@ -27,9 +28,6 @@ if TYPE_CHECKING:
 SOON_S = 0.2  # for the others, before their hosts are tried
 PROBE_S = 0.4  # for a host to accept or refuse a connection
 REST_S = 0.9  # for a member whose host does
-
-Status = Mapping[str, Any]
-Statuses = Mapping[PeerId, Status]
 
 
 class PortState(enum.Enum):
@@ -86,11 +84,6 @@ def _status_so_far(answer: asyncio.Future[Status], id: PeerId) -> Status:
 def has_answered(said: Status) -> bool:
     """Whether a status comes from the member itself."""
     return said["state"] not in ("unreachable", "gone")
-
-
-def has_state(said: Status) -> bool:
-    """Whether a member applies the log; with separate roles, only the replicas do."""
-    return said.get("duty", "all") in ("all", "replica")
 
 
 def unresponsive_status(id: PeerId) -> Status:

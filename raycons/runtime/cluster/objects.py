@@ -9,7 +9,7 @@ import msgspec
 
 from raycons.config import MIB
 from raycons.errors import PythonMismatch
-from raycons.runtime.cluster.member_statuses import Statuses, has_state
+from raycons.runtime.cluster.reports import Statuses, has_state
 
 if TYPE_CHECKING:
     from raycons.runtime.cluster.member_actors import ClusterSpec

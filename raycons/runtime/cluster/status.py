@@ -13,8 +13,8 @@ import msgspec
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.paxos.multipaxos.ballots import ballot_text
-from raycons.runtime.cluster.member_statuses import Status, Statuses
 from raycons.runtime.cluster.objects import ObjectStatus, object_notes
+from raycons.runtime.cluster.reports import Status, Statuses
 from raycons.runtime.cluster.troubles import (
     CATCHING_UP,
     find_troubles,

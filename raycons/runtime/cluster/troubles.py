@@ -10,7 +10,7 @@ from statistics import median_high
 
 from raycons.config import MIB
 from raycons.consensus.configuration import Configuration
-from raycons.runtime.cluster.member_statuses import Status, Statuses, has_state
+from raycons.runtime.cluster.reports import Status, Statuses, has_state
 from raycons.runtime.transport.contract import PeerId
 
 CUT_OFF, CATCHING_UP, NO_ROOM = "cut off", "catching up", "no room"

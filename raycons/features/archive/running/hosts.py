@@ -34,9 +34,9 @@ from raycons.runtime.cluster.member_actors import (
     find_member_actors,
     kill_members,
 )
-from raycons.runtime.cluster.member_statuses import Status, Statuses, has_state
 from raycons.runtime.cluster.naming import running_members
 from raycons.runtime.cluster.ray_connection.connecting import actor_result
+from raycons.runtime.cluster.reports import Status, Statuses, has_state
 from raycons.runtime.cluster.settings import settings_for_restore
 from raycons.runtime.cluster.status import leader_status, newest_configuration, tolerated_in
 from raycons.runtime.cluster.supervision.initial_state import InitialState

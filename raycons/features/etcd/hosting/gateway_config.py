@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.features.etcd.settings import EtcdSettings
-from raycons.runtime.cluster.member_statuses import Status, Statuses
+from raycons.runtime.cluster.reports import Status, Statuses
 from raycons.runtime.transport.contract import PeerId
 
 FIELD = "gateways"  # of a member's status, with its order

@@ -32,7 +32,7 @@ from raycons.features.etcd.hosting.gateway_config import (
 )
 from raycons.features.etcd.settings import EtcdSettings
 from raycons.runtime.cluster.member_actors import PAUSE_S, STATUS_S, MemberActors
-from raycons.runtime.cluster.member_statuses import Statuses
+from raycons.runtime.cluster.reports import Statuses
 from raycons.runtime.cluster.status import configuration_of, has_quorum, leader_status
 from raycons.runtime.cluster.supervision.service import Service
 from raycons.runtime.member.clock import boottime

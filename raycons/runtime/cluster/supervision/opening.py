@@ -24,8 +24,8 @@ from raycons.runtime.cluster.hosts import (
 )
 from raycons.runtime.cluster.lost_quorum import can_back_up_stores
 from raycons.runtime.cluster.member_actors import ClusterSpec, MemberActors, new_uuid
-from raycons.runtime.cluster.member_statuses import Statuses
 from raycons.runtime.cluster.objects import check_code_can_run
+from raycons.runtime.cluster.reports import Statuses
 from raycons.runtime.cluster.settings import (
     BOUND_TO_DATA,
     COMPARED,

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.member_actors import MemberActors
-from raycons.runtime.cluster.member_statuses import Statuses
+from raycons.runtime.cluster.reports import Statuses
 
 
 class Service:

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from statistics import median_low
 
 from raycons.config import WITH_A_LOG
-from raycons.runtime.cluster.member_statuses import Statuses
+from raycons.runtime.cluster.reports import Statuses
 from raycons.runtime.cluster.settings import ClusterSettings
 
 ENOUGH = 2  # syncs that must fit into an election timeout

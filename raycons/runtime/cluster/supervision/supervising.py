@@ -28,8 +28,8 @@ from raycons.runtime.cluster.host_count import head_warnings
 from raycons.runtime.cluster.hosts import ineligible, usable, why_unusable
 from raycons.runtime.cluster.lost_quorum import lost_quorum_note, unless_quorum_lost
 from raycons.runtime.cluster.member_actors import ClusterSpec, MemberActors, find_member_actors
-from raycons.runtime.cluster.member_statuses import Statuses
 from raycons.runtime.cluster.ray_connection.nodes import excluded_nodes, ray_nodes
+from raycons.runtime.cluster.reports import Statuses
 from raycons.runtime.cluster.settings import COMPARED, ClusterSettings
 from raycons.runtime.cluster.status import configuration_of, leader_status, machine_count
 from raycons.runtime.cluster.supervision.creation import resume_members
