@@ -24,19 +24,15 @@ from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import Conflict
 from raycons.features.api.arguments import (
     check_start,
-    parse_etcd_argument,
-    parse_state_machine,
-    restore_overrides,
-    settings_of_start,
 )
 from raycons.features.api.handle import AsyncCluster, connect_cluster
 from raycons.features.api.lifecycle import (
-    restore_backup,
-    start_cluster,
+    prepare_restore,
+    prepare_start,
     stop_cluster,
     stop_without_ray,
 )
-from raycons.features.archive.settings import ArchiveSettings, archive_to_destroy, check_archive
+from raycons.features.archive.settings import ArchiveSettings, archive_to_destroy
 from raycons.features.backups.saving import Progress
 from raycons.features.etcd.settings import EtcdSettings
 from raycons.features.kv.handle import AsyncKv, AsyncTxn
@@ -50,7 +46,6 @@ from raycons.features.state_machine.handles import AsyncStateMachine
 from raycons.features.transactions.interface import TIMEOUT_S, backoff_delays, check_psycopg
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.cluster.eligibility import Hosts
-from raycons.runtime.cluster.host_count import check_machines
 from raycons.runtime.cluster.listing import ClusterSummary, list_with_timeout, try_join_ray
 from raycons.runtime.cluster.naming import check_name
 from raycons.runtime.cluster.ray_connection.connecting import (
@@ -160,44 +155,10 @@ async def start(
     timeout: float = 60.0,
 ) -> AsyncCluster:
     """Create, resume or find the cluster `name`; see `raycons.start`."""
-    refuse_fork("raycons.aio.start")
-    check_not_in_worker("raycons.aio.start")
-    settings, asked = settings_of_start(
-        replicas=replicas,
-        storage=storage,
-        protocol=protocol,
-        quorums=quorums,
-        roles=roles,
-        transport=transport,
-        reads=reads,
-        path=path,
-        port_range=port_range,
-        fault_injection=fault_injection,
-        repair_grace=repair_grace,
-        raft=raft,
-        member=member,
-        hosts=hosts,
-        state_machine=state_machine is not None,
-    )
-    wish = parse_etcd_argument(etcd, settings)
-    kept_in = check_archive(archive, settings.protocol)
-    timeout, client = check_start(timeout, client)
-    machines = check_machines(machines)
-    check_name(name)
-    definition = parse_state_machine(state_machine, version)
+    settings, open_cluster = prepare_start("raycons.aio.start", **locals())
     with StartNotice(name):
         await _join_in_thread(join_or_start_ray, name, settings.path)
-        return await start_cluster(
-            name,
-            settings,
-            timeout_s=timeout,
-            asked=asked,
-            client=client,
-            machines=machines,
-            etcd=wish,
-            archive=kept_in,
-            definition=definition,
-        )
+        return await open_cluster()
 
 
 async def restore(
@@ -212,16 +173,9 @@ async def restore(
     progress: Progress | None = None,
 ) -> AsyncCluster:
     """Create a cluster from a backup; see `raycons.restore`."""
-    refuse_fork("raycons.aio.restore")
-    check_not_in_worker("raycons.aio.restore")
-    chosen = restore_overrides(name, replicas, storage, path)
-    timeout, _ = check_start(timeout, None)
-    machines = check_machines(machines)
+    open_cluster = prepare_restore("raycons.aio.restore", **locals())
     await _join_in_thread(join_or_start_ray)
-    restoring = restore_backup(
-        file, name, chosen, machines=machines, timeout_s=timeout, progress=progress
-    )
-    return await restoring
+    return await open_cluster()
 
 
 async def connect(

@@ -3,6 +3,7 @@
 import contextlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import click
 from rich.progress import (
@@ -82,16 +83,7 @@ def backup(file: Path, name: str | None, folder: Path | None, form: Format) -> N
     help="Seconds to wait for the hosts, and for a leader once the data is loaded.",
 )
 @format_option
-def restore(
-    file: str,
-    name: str | None,
-    replicas: int | None,
-    storage: str | None,
-    path: str | None,
-    machines: int,
-    timeout: float,
-    form: Format,
-) -> None:
+def restore(file: str, name: str | None, form: Format, **options: Any) -> None:
     """Create a cluster from the backup FILE.
 
     FILE can also be the URL of an archive. This creates a copy, which needs --name, and does not
@@ -113,16 +105,7 @@ def restore(
     original = file if is_archive(file) else read_header(Path(file)).cluster
     name = name or original
     with join_or_start_ray(name), _progress_bar("restored") as progress:
-        restored = raycons.restore(
-            file,
-            name,
-            replicas=replicas,
-            storage=storage,  # type: ignore[arg-type]  # click checks it
-            path=path,
-            machines=machines,
-            timeout=timeout,
-            progress=progress,
-        )
+        restored = raycons.restore(file, name, progress=progress, **options)
     with restored as cluster:
         status = cluster.status()
     if name != original:

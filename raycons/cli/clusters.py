@@ -157,26 +157,14 @@ class StopResult(msgspec.Struct, frozen=True):
 @format_option
 def up(
     name: str,
-    replicas: int | None,
-    storage: str | None,
-    protocol: str | None,
     quorums: str | None,
-    roles: Any,
-    transport: str | None,
-    reads: str | None,
-    path: str | None,
-    port_range: tuple[int, int] | None,
-    hosts: dict[str, str] | str | None,
-    repair_grace: float | None,
-    fault_injection: bool | None,
     etcd: EtcdSettings | None,
     no_etcd: bool,
     archive: str | None,
     archive_max_lag: float | None,
     archive_moved: bool,
-    machines: int,
-    timeout: float,
     form: Format,
+    **asked: Any,  # the other options are arguments of `start`
 ) -> None:
     """Create a cluster, or resume it from its data.
 
@@ -186,35 +174,18 @@ def up(
     If Ray is not running on this host, this command starts it, and it runs until `raycons down`.
     """
     import raycons
-    from raycons.features.api.arguments import check_start
-    from raycons.runtime.cluster.host_count import check_machines
+    from raycons.features.api.lifecycle import prepare_start
 
     if etcd is not None and no_etcd:
         raise click.UsageError("--etcd and --no-etcd contradict each other")
     configure_ray()
-    asked: dict[str, Any] = {
-        "replicas": replicas,
-        "storage": storage,
-        "protocol": protocol,
-        "quorums": parse_quorums(quorums, replicas, roles) if quorums else None,
-        "roles": roles,
-        "transport": transport,
-        "reads": reads,
-        "path": path,
-        "port_range": port_range,
-        "hosts": hosts,
-        "repair_grace": repair_grace,
-        "fault_injection": fault_injection,
-    }
-    _check(name, asked, etcd)
+    if quorums:
+        asked["quorums"] = parse_quorums(quorums, asked["replicas"], asked["roles"])
     asked["etcd"] = False if no_etcd else etcd
-    asked["archive"] = _archive_settings(archive, archive_max_lag, archive_moved, protocol)
-    check_start(timeout, None)
-    check_machines(machines)
-    with (
-        join_or_start_ray(name),
-        raycons.start(name, **asked, machines=machines, timeout=timeout) as cluster,
-    ):
+    asked["archive"] = _archive_settings(archive, archive_max_lag, archive_moved, asked["protocol"])
+    with warnings.catch_warnings(action="ignore"):  # the start itself will repeat the warnings
+        prepare_start("raycons.start", name, **asked)  # so a wrong option starts no Ray
+    with join_or_start_ray(name), raycons.start(name, **asked) as cluster:
         status = cluster.status()
     emit(status, form, lambda: status_table(status))
 
@@ -257,18 +228,6 @@ def join_or_start_ray(name: str) -> Iterator[None]:
         if starts_ray and _end_unused_ray(beside=name):
             note("also stopped the Ray instance that was started for the cluster")
         raise
-
-
-def _check(name: str, asked: dict[str, Any], etcd: EtcdSettings | None) -> None:
-    """Reject invalid arguments before a Ray is started. Raises BadArgument."""
-    from raycons.features.api.arguments import parse_etcd_argument, settings_of_start
-    from raycons.runtime.cluster.naming import check_name
-
-    check_name(name)
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # the start itself will repeat the warnings
-        settings, _ = settings_of_start(**asked, raft=None, member=None)
-    parse_etcd_argument(etcd, settings)
 
 
 @click.command()

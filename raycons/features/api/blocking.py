@@ -16,22 +16,18 @@ from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import Closed
 from raycons.features.api.arguments import (
     check_start,
-    parse_etcd_argument,
-    parse_state_machine,
-    restore_overrides,
-    settings_of_start,
 )
 from raycons.features.api.blocking_features import Coordination
 from raycons.features.api.file_batches import FileBatches
 from raycons.features.api.handle import AsyncCluster, connect_cluster, open_handles
 from raycons.features.api.lifecycle import (
-    restore_backup,
-    start_cluster,
+    prepare_restore,
+    prepare_start,
     stop_cluster,
     stop_without_ray,
 )
 from raycons.features.api.references import unpickler_for
-from raycons.features.archive.settings import ArchiveSettings, archive_to_destroy, check_archive
+from raycons.features.archive.settings import ArchiveSettings, archive_to_destroy
 from raycons.features.backups.saving import Backup, Progress  # noqa: F401 - see `forward`
 from raycons.features.etcd.settings import EtcdSettings
 from raycons.features.kv.blocking import Kv
@@ -48,7 +44,6 @@ from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.client.syncing import sync
 from raycons.runtime.cluster.connection import reopen_client
 from raycons.runtime.cluster.eligibility import Hosts
-from raycons.runtime.cluster.host_count import check_machines
 from raycons.runtime.cluster.joining import Connection
 from raycons.runtime.cluster.listing import ClusterSummary, list_with_timeout, try_join_ray
 from raycons.runtime.cluster.naming import check_name
@@ -340,45 +335,10 @@ def start(
         ClusterError: Ray or a host rejected the request, or the cluster is running but a host
             cannot serve the etcd API.
     """
-    refuse_fork("raycons.start")
-    check_not_in_worker("raycons.start")
-    settings, asked = settings_of_start(
-        replicas=replicas,
-        storage=storage,
-        protocol=protocol,
-        quorums=quorums,
-        roles=roles,
-        transport=transport,
-        reads=reads,
-        path=path,
-        port_range=port_range,
-        fault_injection=fault_injection,
-        repair_grace=repair_grace,
-        raft=raft,
-        member=member,
-        hosts=hosts,
-        state_machine=state_machine is not None,
-    )
-    wish = parse_etcd_argument(etcd, settings)
-    kept_in = check_archive(archive, settings.protocol)
-    timeout, client = check_start(timeout, client)
-    machines = check_machines(machines)
-    check_name(name)
-    definition = parse_state_machine(state_machine, version)
+    settings, open_cluster = prepare_start("raycons.start", **locals())
     with StartNotice(name):
         join_or_start_ray(name, settings.path)
-        opening = start_cluster(
-            name,
-            settings,
-            timeout_s=timeout,
-            asked=asked,
-            client=client,
-            machines=machines,
-            etcd=wish,
-            archive=kept_in,
-            definition=definition,
-        )
-        return Cluster(background().run(opening))
+        return Cluster(background().run(open_cluster()))
 
 
 def restore(
@@ -416,16 +376,9 @@ def restore(
         ClusterExists: a cluster with this name already exists.
         MembersMissing, InsideRayWorker, ClusterError: see `start`.
     """
-    refuse_fork("raycons.restore")
-    check_not_in_worker("raycons.restore")
-    chosen = restore_overrides(name, replicas, storage, path)
-    timeout, _ = check_start(timeout, None)
-    machines = check_machines(machines)
+    open_cluster = prepare_restore("raycons.restore", **locals())
     join_or_start_ray()
-    restoring = restore_backup(
-        file, name, chosen, machines=machines, timeout_s=timeout, progress=progress
-    )
-    return Cluster(background().run(restoring))
+    return Cluster(background().run(open_cluster()))
 
 
 def connect(name: str, *, client: ClientSettings | None = None, timeout: float = 60.0) -> Cluster:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, overload
 
-from raycons.features.api.features import AsyncCoordination
+from raycons.features.api.features import AsyncCoordination, map_request
 from raycons.features.locks.blocking import Election, Lease, Lock, RwLock
 from raycons.features.locks.claimants import Claimant, decode_claimants
 from raycons.features.locks.handles import EVERYTHING, lock_claim_request
@@ -61,9 +62,7 @@ class Coordination:
     def rwlock(
         self, name: str, *, at_most: float | None = None, on_lost: OnLost | None = None
     ) -> RwLock:
-        lock_claim_request(
-            "rwlock", name, 1, EVERYTHING, at_most
-        )  # raises BadArgument for invalid arguments
+        lock_claim_request("rwlock", name, 1, EVERYTHING, at_most)  # checks the arguments
         return RwLock(
             lambda units: self._lock(
                 name, lock_claim_request("rwlock", name, units, EVERYTHING, at_most), on_lost
@@ -175,46 +174,14 @@ class Coordination:
         bar: bool = True,
         timeout: float | None = None,
     ) -> Job[Any]:
-        from raycons.features.jobs.input_files.contents import comparing_files
-        from raycons.features.jobs.input_files.file import are_files
         from raycons.features.jobs.input_files.visibility import check_visible
-        from raycons.features.jobs.maps.arguments import (
-            build_batch_spec,
-            check_inputs,
-            resource_options,
-        )
         from raycons.features.jobs.maps.blocking import Job, start_batch
-        from raycons.features.jobs.maps.handle import ResultOptions
-        from raycons.features.jobs.maps.inputs.iterables import key_function, zipped
-        from raycons.features.jobs.maps.opening import StartOptions
 
         self._cluster.check_open()
-        reader = ResultOptions(ordered, errors, bar, timeout).checked()
-        iterables: list[Any] = [inputs, *more_inputs]
-        for each in iterables:
-            check_inputs(each)
-        inputs, files = zipped(iterables), [n for n, it in enumerate(iterables) if are_files(it)]
-        key = key_function(key, len(iterables), files)
-        start = StartOptions(key, if_changed, max_inputs, detached, bar)
-        start = comparing_files(start, [iterables[at] for at in files])
-        wanted, code = build_batch_spec(
-            name,
-            function,
-            parallel,
-            attempts,
-            delay,
-            batch_size=batch_size,
-            concurrency=concurrency,
-            at_most=at_most,
-            max_failed=max_failed,
-            version=version,
-            env=env,
-            resources=resource_options(num_cpus, num_gpus, accelerator_type, memory, resources),
-            iterables=len(iterables),
-        )
-        for at in files:
-            check_visible(iterables[at], wanted)
-        found = start_batch(self._client, self._cluster.name, wanted, code, inputs, start)
+        spec, code, zipped, start, files, reader = map_request(SimpleNamespace(locals()))
+        for each in files:
+            check_visible(each, spec)
+        found = start_batch(self._client, self._cluster.name, spec, code, zipped, start)
         return Job(self._client, self._cluster.name, *found, reader)
 
     def job(

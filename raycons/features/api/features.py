@@ -6,8 +6,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast, overload
 
+from raycons.features.api.base import AsyncHandleBase
 from raycons.features.locks.claimants import Claimant, decode_claimants
 from raycons.features.locks.handles import (
     EVERYTHING,
@@ -30,28 +32,22 @@ from raycons.runtime.serialization.codecs import ValueCodec, codec_named
 from raycons.runtime.state_machines.kv.coordination import ListClaims
 
 if TYPE_CHECKING:
-    from raycons.features.jobs.maps.handle import AsyncJob
+    from raycons.features.jobs.maps.handle import AsyncJob, ResultOptions
+    from raycons.features.jobs.maps.opening import StartOptions
     from raycons.features.jobs.maps.provenance import IfChanged
     from raycons.features.jobs.maps.results import Errors
+    from raycons.features.jobs.maps.storage.spec import BatchSpec
     from raycons.runtime.client.not_picklable import HandleOrigin
-    from raycons.runtime.client.shell import AsyncClient
-    from raycons.runtime.cluster.member_actors import ClusterSpec
 
 
-class AsyncCoordination:
+class AsyncCoordination(AsyncHandleBase):
     """Locks, semaphores, read-write locks, elections, leases and queues of a cluster.
 
     All of them are released as soon as their process ends. A process that the cluster
     cannot reach, for example because its host is down, loses them after 10 s.
     """
 
-    cluster_spec: ClusterSpec
-    client: AsyncClient
     outer_steps: RunningSteps = ()  # from which this handle was passed on
-
-    def check_open(self) -> None:
-        """Raise Closed if the handle is closed."""
-        raise NotImplementedError
 
     def lock(
         self, name: str, *, at_most: float | None = None, on_lost: OnLost | None = None
@@ -87,9 +83,7 @@ class AsyncCoordination:
         self, name: str, *, at_most: float | None = None, on_lost: OnLost | None = None
     ) -> AsyncRwLock:
         """Return a readers-writer lock: `read()` is shared, `write()` is exclusive; see `lock`."""
-        lock_claim_request(
-            "rwlock", name, 1, EVERYTHING, at_most
-        )  # raises BadArgument for invalid arguments
+        lock_claim_request("rwlock", name, 1, EVERYTHING, at_most)  # checks the arguments
         return AsyncRwLock(
             lambda units: self._lock(
                 name, lock_claim_request("rwlock", name, units, EVERYTHING, at_most), on_lost
@@ -196,9 +190,7 @@ class AsyncCoordination:
     def once(self) -> AsyncOnce:
         """Run a step only once, even across restarts: `await cluster.once("a", step)`."""
         self.check_open()
-        once = AsyncOnce(self.client, self.outer_steps)
-        once.holder = self
-        return once
+        return self._keep_alive_with(AsyncOnce(self.client, self.outer_steps))
 
     async def map(
         self,
@@ -297,48 +289,16 @@ class AsyncCoordination:
             JobCancelled, JobPaused: the job was cancelled or paused while its inputs were being
                 read.
         """
-        from raycons.features.jobs.input_files.contents import comparing_files
-        from raycons.features.jobs.input_files.file import are_files
         from raycons.features.jobs.input_files.visibility import check_visible
-        from raycons.features.jobs.maps.arguments import (
-            build_batch_spec,
-            check_inputs,
-            resource_options,
-        )
-        from raycons.features.jobs.maps.handle import AsyncJob, ResultOptions
-        from raycons.features.jobs.maps.inputs.iterables import key_function, zipped
-        from raycons.features.jobs.maps.opening import StartOptions, start_batch
+        from raycons.features.jobs.maps.handle import AsyncJob
+        from raycons.features.jobs.maps.opening import start_batch
 
         self.check_open()
-        reader = ResultOptions(ordered, errors, bar, timeout).checked()
-        iterables: list[Any] = [inputs, *more_inputs]
-        for each in iterables:
-            check_inputs(each)
-        inputs, files = zipped(iterables), [n for n, it in enumerate(iterables) if are_files(it)]
-        key = key_function(key, len(iterables), files)
-        start = StartOptions(key, if_changed, max_inputs, detached, bar)
-        start = comparing_files(start, [iterables[at] for at in files])
-        wanted, code = build_batch_spec(
-            name,
-            function,
-            parallel,
-            attempts,
-            delay,
-            batch_size=batch_size,
-            concurrency=concurrency,
-            at_most=at_most,
-            max_failed=max_failed,
-            version=version,
-            env=env,
-            resources=resource_options(num_cpus, num_gpus, accelerator_type, memory, resources),
-            iterables=len(iterables),
-        )
-        for at in files:
-            await asyncio.to_thread(check_visible, iterables[at], wanted)
-        found = await start_batch(self.client, self.cluster_spec.name, wanted, code, inputs, start)
-        batch: AsyncJob[Any] = AsyncJob(self.client, self.cluster_spec.name, *found, reader)
-        batch.holder = self
-        return batch
+        spec, code, zipped, start, files, reader = map_request(SimpleNamespace(locals()))
+        for each in files:
+            await asyncio.to_thread(check_visible, each, spec)
+        found = await start_batch(self.client, self.name, spec, code, zipped, start)
+        return self._keep_alive_with(AsyncJob(self.client, self.name, *found, reader))
 
     async def job(
         self,
@@ -361,10 +321,8 @@ class AsyncCoordination:
 
         self.check_open()
         reader = ResultOptions(ordered, errors, bar, timeout).checked()
-        found = await find_batch(self.client, self.cluster_spec.name, name)
-        batch = class_for(found[1])(self.client, self.cluster_spec.name, *found, reader)
-        batch.holder = self
-        return batch
+        found = await find_batch(self.client, self.name, name)
+        return self._keep_alive_with(class_for(found[1])(self.client, self.name, *found, reader))
 
     async def jobs(self, *, timeout: float | None = None) -> list[AsyncJob[Any]]:
         """Return all jobs, sorted by name."""
@@ -373,13 +331,10 @@ class AsyncCoordination:
         from raycons.features.jobs.maps.opening import all_batches
 
         self.check_open()
-        batches: list[AsyncJob[Any]] = [
-            class_for(found[1])(self.client, self.cluster_spec.name, *found, ResultOptions())
-            for found in await all_batches(self.client, timeout)
+        return [
+            self._keep_alive_with(class_for(it[1])(self.client, self.name, *it, ResultOptions()))
+            for it in await all_batches(self.client, timeout)
         ]
-        for batch in batches:
-            batch.holder = self
-        return batches
 
     async def locks(
         self, prefix: str = "", *, limit: int = 0, timeout: float | None = None
@@ -398,7 +353,52 @@ class AsyncCoordination:
             AsyncLock(self.client.coordinator.claim_session, name, wants, on_lost)
         )
 
-    def _keep_alive_with[H: (AsyncLock, AsyncElection, AsyncLease)](self, made: H) -> H:
+    def _keep_alive_with[H: AsyncLock | AsyncLease | AsyncOnce | AsyncJob[Any]](self, made: H) -> H:
         """Let `made` reference this handle, so that the client stays open while it is used."""
         made.holder = self
         return made
+
+
+def map_request(
+    given: SimpleNamespace,
+) -> tuple[BatchSpec, bytes, Any, StartOptions, list[Any], ResultOptions]:
+    """Check the arguments of `map`. Raises BadArgument.
+
+    Returns the last four arguments of `start_batch`, the iterables of files, which the workers must
+    be able to see, and the options for the results.
+    """
+    from raycons.features.jobs.input_files.contents import comparing_files
+    from raycons.features.jobs.input_files.file import are_files
+    from raycons.features.jobs.maps import arguments
+    from raycons.features.jobs.maps.handle import ResultOptions
+    from raycons.features.jobs.maps.inputs.iterables import key_function, zipped
+    from raycons.features.jobs.maps.opening import StartOptions
+
+    reader = ResultOptions(given.ordered, given.errors, given.bar, given.timeout).checked()
+    iterables = [given.inputs, *given.more_inputs]
+    for each in iterables:
+        arguments.check_inputs(each)
+    inputs, places = zipped(iterables), [n for n, it in enumerate(iterables) if are_files(it)]
+    files = [iterables[at] for at in places]
+    key = key_function(given.key, len(iterables), places)
+    start = StartOptions(key, given.if_changed, given.max_inputs, given.detached, given.bar)
+    start = comparing_files(start, files)
+    resources = arguments.resource_options(
+        given.num_cpus, given.num_gpus, given.accelerator_type, given.memory, given.resources
+    )
+    spec, code = arguments.build_batch_spec(
+        given.name,
+        given.function,
+        given.parallel,
+        given.attempts,
+        given.delay,
+        batch_size=given.batch_size,
+        concurrency=given.concurrency,
+        at_most=given.at_most,
+        max_failed=given.max_failed,
+        version=given.version,
+        env=given.env,
+        resources=resources,
+        iterables=len(iterables),
+    )
+    return spec, code, inputs, start, files, reader

@@ -8,7 +8,7 @@ import os
 import sys
 import warnings
 import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, overload
@@ -17,7 +17,12 @@ from raycons.features.api.features import AsyncCoordination
 from raycons.features.api.file_batches import AsyncFileBatches
 from raycons.features.api.members import AsyncMembership
 from raycons.features.api.monitoring import AsyncMonitoring
-from raycons.features.api.references import ClusterReference, HandleUnpickler, unpickler_for
+from raycons.features.api.references import (
+    ClusterReference,
+    HandleUnpickler,
+    Reduced,
+    unpickler_for,
+)
 from raycons.features.kv.handle import AsyncKv, Level
 from raycons.features.rate_limits.handles import AsyncLimiters
 from raycons.features.state_machine.handles import AsyncStateMachine, handle_options
@@ -98,29 +103,23 @@ class AsyncCluster(
     def __reduce__(self) -> tuple[Any, ...]:
         return unpickler_for("UnpickledCluster"), (self.cluster_ref(),)
 
-    def reduce_kv(
-        self, codec: Any, *, blocking: bool
-    ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
-        return unpickler_for("unpickle_kv" if blocking else "UnpickledKv"), (
-            self.cluster_ref(),
-            codec,
-        )
+    def reduce_kv(self, codec: Any, *, blocking: bool) -> Reduced:
+        unpickler = unpickler_for("unpickle_kv" if blocking else "UnpickledKv")
+        return unpickler, (self.cluster_ref(), codec)
 
     def reduce_queue(
         self, name: str, codec: Any, options: dict[str, Any], *, blocking: bool
-    ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+    ) -> Reduced:
         unpickler = unpickler_for("unpickle_queue" if blocking else "UnpickledQueue")
         return unpickler, (self.cluster_ref(), name, codec, options)
 
-    def reduce_ticket(
-        self, queue: str, id: int, codec: Any, *, blocking: bool
-    ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+    def reduce_ticket(self, queue: str, id: int, codec: Any, *, blocking: bool) -> Reduced:
         name: HandleUnpickler = "unpickle_ticket" if blocking else "unpickle_async_ticket"
         return unpickler_for(name), (self.cluster_ref(), queue, id, codec)
 
     def reduce_lock(
         self, name: str, claim: tuple[Any, ...], on_lost: object, *, blocking: bool
-    ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+    ) -> Reduced:
         unpickler = unpickler_for("unpickle_lock" if blocking else "unpickle_async_lock")
         return unpickler, (self.cluster_ref(), name, claim, on_lost)
 

@@ -7,17 +7,24 @@ import contextlib
 import importlib
 import os
 import warnings
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from raycons.errors import ArchiveError, ClusterError, ClusterNotFound, RayconsError
+from raycons.features.api.arguments import (
+    check_start,
+    parse_etcd_argument,
+    parse_state_machine,
+    restore_overrides,
+    settings_of_start,
+)
 from raycons.features.api.handle import AsyncCluster, open_handles
 from raycons.features.api.supervisor import Supervisor
 from raycons.features.archive import lifecycle as archives
 from raycons.features.archive.lifecycle import FINISH_S
 from raycons.features.archive.running.messages import Ending, StartRequest
-from raycons.features.archive.settings import ArchiveSettings
+from raycons.features.archive.settings import ArchiveSettings, check_archive
 from raycons.features.autostart import RESOLVER, kill_programs, running_programs
 from raycons.features.backups.restoring import restore_file
 from raycons.features.backups.saving import Progress
@@ -28,12 +35,15 @@ from raycons.features.state_machine.stopping import take_last_snapshot
 from raycons.runtime.client.background import background
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.cluster import lifecycle
+from raycons.runtime.cluster.host_count import check_machines
 from raycons.runtime.cluster.joining import Connection, open_connection
 from raycons.runtime.cluster.lost_quorum import DataLostWarning
 from raycons.runtime.cluster.member_actors import MemberActors
-from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
+from raycons.runtime.cluster.naming import check_name
+from raycons.runtime.cluster.ray_connection.connecting import check_not_in_worker, unwrap_ray_error
 from raycons.runtime.cluster.settings import COMPARED, ClusterSettings
 from raycons.runtime.cluster.start_notice import is_watched, waits_for
+from raycons.runtime.forks import refuse_fork
 from raycons.runtime.member.ray_support.lookup import actor_named, call_in_thread
 from raycons.runtime.member.ray_support.naming import supervisor_name
 
@@ -42,6 +52,44 @@ if TYPE_CHECKING:
 
 LOOK_S = 0.3  # between two questions to the supervisor, for a terminal
 LIMIT_S = 20.0  # more than `listing.left_open` needs, unless it cannot connect
+
+type Opening = Callable[[], Coroutine[Any, Any, AsyncCluster]]  # call it after joining Ray
+
+
+def prepare_start(
+    caller: str,
+    name: str,
+    *,
+    etcd: object,
+    archive: Any,
+    machines: int,
+    timeout: float,
+    state_machine: object = None,
+    version: int | None = None,
+    client: ClientSettings | None = None,
+    **chosen: Any,
+) -> tuple[ClusterSettings, Opening]:
+    """Check the arguments of `start`, without Ray; `chosen` are those of `settings_of_start`."""
+    refuse_fork(caller)
+    check_not_in_worker(caller)
+    settings, asked = settings_of_start(**chosen, state_machine=state_machine is not None)
+    wish = parse_etcd_argument(etcd, settings)
+    kept_in = check_archive(archive, settings.protocol)
+    timeout, client = check_start(timeout, client)
+    machines = check_machines(machines)
+    check_name(name)
+    return settings, partial(
+        start_cluster,
+        name,
+        settings,
+        timeout_s=timeout,
+        asked=asked,
+        client=client,
+        machines=machines,
+        etcd=wish,
+        archive=kept_in,
+        definition=parse_state_machine(state_machine, version),
+    )
 
 
 async def start_cluster(
@@ -122,16 +170,22 @@ async def _follow_supervisor(name: str) -> None:
             supervisor = None  # the start itself will say why
 
 
-async def restore_backup(
+def prepare_restore(
+    caller: str,
     file: str | os.PathLike[str],
     name: str | None,
-    chosen: dict[str, Any],
     *,
     machines: int,
-    timeout_s: float,
-    progress: Progress | None = None,
-) -> AsyncCluster:
-    """Create a cluster with the state in a backup, or in an archive; see `restore_file`."""
+    timeout: float,
+    progress: Progress | None,
+    **overrides: Any,
+) -> Opening:
+    """Check the arguments of `restore`, without Ray; `file` may also be an archive."""
+    refuse_fork(caller)
+    check_not_in_worker(caller)
+    chosen = restore_overrides(name, **overrides)
+    timeout_s, _ = check_start(timeout, None)
+    machines = check_machines(machines)
 
     async def restore() -> Connection:
         async with archives.as_backup(file, name, chosen.get("path"), progress) as backup:
@@ -145,7 +199,10 @@ async def restore_backup(
                 progress=progress,
             )
 
-    return AsyncCluster._of(await lifecycle.shutdown_ray_on_failure(restore()))
+    async def open_restored() -> AsyncCluster:
+        return AsyncCluster._of(await lifecycle.shutdown_ray_on_failure(restore()))
+
+    return open_restored
 
 
 def stop_without_ray(name: str, *, destroy: bool, path: str | None, archive: str | None) -> bool:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raycons.errors import Closed, JobDeleted, RayconsError
+from raycons.features.queues.stats import QueueStats, all_queue_stats
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.member_actors import MemberActors
 from raycons.runtime.cluster.supervision.service import Service
@@ -21,7 +22,6 @@ from raycons.util.formatting import printable, shortened
 
 if TYPE_CHECKING:
     from raycons.features.jobs.maps.progress import Progress
-    from raycons.features.queues.stats import QueueStats
 
 log = logging.getLogger(__name__)
 
@@ -132,7 +132,7 @@ class MetricsService(Service):
         while client is self._client:
             await asyncio.sleep(EVERY_S)
             try:
-                found = samples(await _queues(client), await self._batches(client))
+                found = samples(await all_queue_stats(client, PAGE), await self._batches(client))
                 self._publish(self._series.values(found))
             except Closed:
                 return
@@ -198,9 +198,3 @@ def _tags(gauge: Gauge, name: Name) -> dict[str, str]:
     if not isinstance(name, str):
         return {gauge.owner: name[0], gauge.tag: name[1]}
     return {gauge.owner: name, gauge.tag: name} if gauge.owner else {gauge.tag: name}
-
-
-async def _queues(client: AsyncClient) -> list[QueueStats]:
-    from raycons.features.queues.stats import all_queue_stats
-
-    return await all_queue_stats(client, PAGE)

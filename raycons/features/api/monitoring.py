@@ -40,6 +40,10 @@ MEMBERS_S = 1.2  # for the first answer of a member
 NOTES_S = 0.8  # for the supervisor
 SHARE = 0.3  # of the caller's timeout for each of these, if that is less
 
+_NO_SUPERVISOR = (
+    "the supervisor is not responding; lost replicas are not replaced until it recovers"
+)
+
 
 class AsyncMonitoring(AsyncHandleBase):
     """The methods of a cluster that report its state."""
@@ -115,12 +119,7 @@ class AsyncMonitoring(AsyncHandleBase):
                 supervisor = await find_supervisor(self.name)
                 notes: tuple[str, ...] = await supervisor.notes.remote()
         except Unavailable, TimeoutError, ray.exceptions.RayError:
-            return (
-                (
-                    "the supervisor is not responding; lost replicas are not replaced until it "
-                    "recovers"
-                ),
-            )
+            return (_NO_SUPERVISOR,)
         return notes
 
     async def queue_stats(

@@ -33,6 +33,9 @@ def unpickler_for(name: HandleUnpickler) -> Callable[..., Any]:
     return found
 
 
+type Reduced = tuple[Callable[..., Any], tuple[Any, ...]]  # an unpickler, and its arguments
+
+
 class ClusterReference(NamedTuple):
     """The cluster, the settings, and how far the session is.
 

@@ -137,7 +137,7 @@ def check_settings(settings: ClusterSettings) -> ClusterSettings:
             f"replicas={replicas}: an even number tolerates no more failures than {replicas - 1} "
             f"would, and every write needs one more acknowledgement; {replicas - 1} or "
             f"{replicas + 1} is better",
-            stacklevel=4,
+            stacklevel=5,
         )
     roles = _check_roles(settings)
     _check_choice("storage", settings.storage, ("disk", "memory"))
@@ -213,7 +213,7 @@ def _check_roles(settings: ClusterSettings) -> Roles | None:
         warnings.warn(
             f"roles.acceptors={roles.acceptors}: an even number tolerates no more failures than "
             f"{roles.acceptors - 1} would, and every write needs one more acceptance",
-            stacklevel=5,
+            stacklevel=6,
         )
     return roles
 
