@@ -9,17 +9,14 @@ output              prints a result as a table or as JSON
 The commands:
 
 clusters            `up`, `down`, `status` and `clusters`
-integrity           `status --verify`
 archive_status      `status --archive`
 members             `members`
 backup              `backup` and `restore`
-keyvalue            `kv`
-watch               `watch`
+keyvalue            `kv` and `watch`
 locks               `lock`, `elect` and `locks`
 queue               `queue`
 queue_work          `queue QUEUE -- COMMAND`
 batch               `job`
-batch_export        `job NAME --export FILE`
 actors              `actors`
 state_machine       `skip-call`
 transactions        `transactions`
@@ -33,6 +30,4 @@ Their helpers:
 
 local_ray           starts a Ray that outlives `raycons up`
 child_process       runs a user's command while this process holds a lock or an item
-error_groups        shows the errors of a job or a queue in groups
-open_transactions   keeps `down --destroy` from deleting decisions that databases still need
 """

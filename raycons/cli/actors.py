@@ -6,41 +6,14 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
-import msgspec
 from rich.table import Table
 
 from raycons.cli.hints import AliasGroup
-from raycons.cli.output import Format, emit, format_option
+from raycons.cli.output import Format, emit, format_option, new_table
 from raycons.cli.session import connected, running_option
 
 if TYPE_CHECKING:
     from raycons.features.durable_actors.listing import DurableActorInfo
-
-
-class ActorJson(msgspec.Struct, frozen=True):
-    """A durable actor, for JSON."""
-
-    name: str
-    kind: str
-    running: bool
-    host: str
-    pid: int
-    epoch: int
-    size_bytes: int
-
-
-class DeleteResult(msgspec.Struct, frozen=True):
-    """The result of a delete, for JSON."""
-
-    name: str
-    deleted: bool
-
-
-class RestartResult(msgspec.Struct, frozen=True):
-    """The result of a restart, for JSON."""
-
-    name: str
-    restarted: bool
 
 
 @click.group(cls=AliasGroup, invoke_without_command=True)
@@ -56,7 +29,7 @@ def actors(context: click.Context, name: str | None, form: Format) -> None:
 
     with connected(name) as cluster:
         found = all_actors(cluster)
-    emit([ActorJson(**each._asdict()) for each in found], form, lambda: _table(found))
+    emit([each._asdict() for each in found], form, lambda: _table(found))
 
 
 @actors.command()
@@ -71,7 +44,7 @@ def delete(context: click.Context, actor: str, name: str | None, form: Format) -
     with connected(name or context.obj) as cluster:
         deleted = delete_actor(cluster, actor)
     said = "was deleted" if deleted else "does not exist"
-    emit(DeleteResult(actor, deleted), form, lambda: f"durable actor {actor!r} {said}")
+    emit({"name": actor, "deleted": deleted}, form, f"durable actor {actor!r} {said}")
     return 0 if deleted else 1
 
 
@@ -90,24 +63,14 @@ def restart(context: click.Context, actor: str, name: str | None, form: Format) 
     with connected(name or context.obj) as cluster:
         restarted = restart_actor(actor, cluster=cluster.name)
     said = "was restarted" if restarted else "does not exist"
-    emit(RestartResult(actor, restarted), form, lambda: f"durable actor {actor!r} {said}")
+    emit({"name": actor, "restarted": restarted}, form, f"durable actor {actor!r} {said}")
     return 0 if restarted else 1
 
 
 def _table(found: Sequence[DurableActorInfo]) -> Table:
-    table = Table(caption=f"{len(found):,} durable actors", caption_justify="left")
-    for column in ("actor", "class", "state", "host"):
-        table.add_column(column, overflow="fold")
-    for column in ("pid", "starts", "KiB"):
-        table.add_column(column, justify="right")
-    for each in found:
-        table.add_row(
-            each.name,
-            each.kind,
-            "running" if each.running else "down",
-            each.host,
-            str(each.pid),
-            str(each.epoch),
-            f"{each.size_bytes / 1024:,.1f}",
-        )
+    headers = "actor", "class", "state", "host", ">pid", ">starts", ">KiB"
+    table = new_table(*headers, caption=f"{len(found):,} durable actors")
+    for name, kind, running, host, pid, starts, size_bytes in found:
+        state = "running" if running else "down"
+        table.add_row(name, kind, state, host, str(pid), str(starts), f"{size_bytes / 1024:,.1f}")
     return table

@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING
 
 from rich.console import Group, RenderableType
 from rich.live import Live
-from rich.table import Table
 
-from raycons.cli.output import Format, Text, emit, note, stdout
+from raycons.cli.output import Format, Text, emit, new_table, note, stdout
 from raycons.errors import ArchiveError
 from raycons.util.formatting import format_bytes, format_job_state, printable
 
@@ -44,7 +43,7 @@ def show_archive(url: str, name: str | None, form: Format, timeout_s: float, *, 
             if failure:
                 note(failure)
             else:
-                emit(now, form, lambda: "")
+                emit(now, form, "")
     else:
         with Live(console=stdout, auto_refresh=False) as live:
             for now, failure in looks:
@@ -82,11 +81,8 @@ def _read(url: str, name: str | None, timeout_s: float) -> StoredStatus:
                 return await read_status(bucket, Tasks(), lambda claim: has_died_here(claim.token))
             except asyncio.CancelledError:
                 if limit.expired():
-                    late = (
-                        f"the archive {url} could not be read within {timeout_s:g} s: increase "
-                        "--timeout"
-                    )
-                    raise ArchiveError.timed_out(late) from None
+                    late = f"the archive {url} could not be read within {timeout_s:g} s"
+                    raise ArchiveError.timed_out(f"{late}: increase --timeout") from None
                 raise
 
     status = asyncio.run(read())
@@ -130,11 +126,7 @@ def describe(status: StoredStatus, now: float) -> Group:
 
 def _batches(status: StoredStatus) -> list[RenderableType]:
     batches = status.batches or ()
-    table = Table()
-    for column in ("job", "state"):
-        table.add_column(column, overflow="fold")
-    for column in ("done", "failed", "total"):
-        table.add_column(column, justify="right")
+    table = new_table("job", "state", ">done", ">failed", ">total")
     for each in batches:
         total = f"{'about ' * each.estimated}{each.total:,}{' rows' * bool(each.output)}"
         name = Text(printable(each.name))

@@ -57,14 +57,9 @@ def backup(file: Path, name: str | None, folder: Path | None, form: Format) -> N
             "This backup comes from a single member: the latest writes may be missing, and writes "
             "that were never committed may appear. Stop all old members before you restore it."
         )
-    emit(
-        made,
-        form,
-        lambda: (
-            f"{made.file}: {made.cluster} as of revision {made.revision:,}, "
-            f"{made.size_bytes / 2**20:.1f} MiB{log_end}"
-        ),
-    )
+    size = f"{made.size_bytes / 2**20:.1f} MiB"
+    words = f"{made.file}: {made.cluster} as of revision {made.revision:,}, {size}{log_end}"
+    emit(made, form, words)
 
 
 @click.command()
@@ -109,10 +104,7 @@ def restore(file: str, name: str | None, form: Format, **options: Any) -> None:
     with restored as cluster:
         status = cluster.status()
     if name != original:
-        stderr.print(
-            f"This is a copy of {original!r}: its jobs and schedules, if any, are paused.",
-            markup=False,
-        )
+        stderr.print(f"This is a copy of {original!r}: its jobs and schedules, if any, are paused.")
     emit(status, form, lambda: status_table(status))
 
 
@@ -128,8 +120,4 @@ def _progress_bar(doing: str) -> Iterator[Callable[[int, int], None]]:
     )
     with Progress(*columns, console=stderr, transient=True) as bars:
         task = bars.add_task(doing, total=None)
-
-        def move(done: int, of: int) -> None:
-            bars.update(task, completed=done, total=of or None)
-
-        yield move
+        yield lambda done, of: bars.update(task, completed=done, total=of or None)

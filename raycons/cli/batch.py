@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import reprlib
+import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -10,11 +12,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 import msgspec
 from rich.console import Group, RenderableType
-from rich.table import Table
 
-from raycons.cli.batch_export import export_batch
-from raycons.cli.error_groups import group_table, retry_lines
-from raycons.cli.output import Format, Text, emit, format_option
+from raycons.cli.output import (
+    Format,
+    Text,
+    emit,
+    format_option,
+    group_table,
+    new_table,
+    note,
+    retry_lines,
+)
 from raycons.cli.session import connected, running_option
 from raycons.errors import BadArgument, OutputUnreachable
 from raycons.util.error_groups import ErrorGroup
@@ -23,7 +31,9 @@ from raycons.util.formatting import format_job_state, printable
 if TYPE_CHECKING:
     from raycons.features.api.blocking import Cluster
     from raycons.features.jobs.map_batches.blocking import FileJob
+    from raycons.features.jobs.map_batches.core.format import FailedRow
     from raycons.features.jobs.maps.blocking import Job
+    from raycons.features.jobs.maps.running_units import RunningUnit
 
 
 class BatchJson(msgspec.Struct, frozen=True):
@@ -53,36 +63,6 @@ class FailedUnitJson(msgspec.Struct, frozen=True):
     input: str  # shortened
     error: str
     traceback: str
-
-
-class FailedRowJson(msgspec.Struct, frozen=True):
-    """A failed row of a job over files, for JSON; see `FailedRow`."""
-
-    file: str
-    number: int | None
-    error: str
-    traceback: str
-
-
-class Running(msgspec.Struct, frozen=True):
-    """A unit that runs, for JSON."""
-
-    number: int
-    input: str  # shortened
-    attempt: int
-    age_s: float
-    host: str
-    pid: int
-    is_straggler: bool
-
-
-class ChangeResult(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What was done to a batch, for JSON."""
-
-    name: str
-    cancelled: bool = False
-    deleted: bool = False
-    retried: int | None = None  # units or rows
 
 
 class _Choice(NamedTuple):
@@ -150,7 +130,7 @@ def command(
             raise click.UsageError(
                 "--export needs the name of a job, and can be combined only with --watch"
             )
-        return export_batch(name, batch_name, export, form, watch=bool(chosen))
+        return _export(name, batch_name, export, form, watch=bool(chosen))
     with connected(name) as cluster:
         if batch_name is None:
             found = _list_batches(cluster)
@@ -169,7 +149,7 @@ def _run_action(batch: Job[Any], action: str, choice: _Choice, form: Format) -> 
     match action:
         case "failed" if isinstance(batch, FileJob):
             rows = _failed_rows(batch, choice)
-            emit(rows, form, lambda: _failed_row_list(rows))
+            emit([row._asdict() for row in rows], form, lambda: _failed_row_list(rows))
         case "failed":
             failures = _failures(batch, choice)
             emit(failures, form, lambda: _failure_list(failures))
@@ -178,20 +158,19 @@ def _run_action(batch: Job[Any], action: str, choice: _Choice, form: Format) -> 
             emit(groups, form, lambda: group_table(groups, noun.removesuffix("s")))
         case "running":
             units = _running(batch)
-            emit(units, form, lambda: _running_list(units))
+            emit([unit._asdict() for unit in units], form, lambda: _running_list(units))
         case "retry":
             count = batch.retry(choice.unit or None, group=choice.group)
             words = f"{named} resumed; failed {noun} to retry: {count:,}"
             if not count and (choice.group or choice.unit):
                 words = f"{named} has no such failed {noun}"
-            emit(ChangeResult(batch.name, retried=count), form, lambda: words)
+            emit({"name": batch.name, "retried": count}, form, words)
         case "cancel":
             batch.cancel()
-            emit(ChangeResult(batch.name, cancelled=True), form, lambda: f"{named} was cancelled")
+            emit({"name": batch.name, "cancelled": True}, form, f"{named} was cancelled")
         case "delete":
             batch.delete()
-            changed = ChangeResult(batch.name, deleted=True)
-            emit(changed, form, lambda: f"{named} was deleted{kept}")
+            emit({"name": batch.name, "deleted": True}, form, f"{named} was deleted{kept}")
         case _:
             has_failed = action == "watch" and batch.watch().failed > 0
             shown = _to_json(batch)
@@ -235,11 +214,7 @@ def _table(found: Sequence[BatchJson]) -> RenderableType:
 
     if not found:
         return "there are no jobs: start one with cluster.map(name, function, inputs)"
-    table = Table()
-    for column in ("job", "state"):
-        table.add_column(column, overflow="fold")
-    for column in ("done", "failed", "total", "rate", "left"):
-        table.add_column(column, justify="right")
+    table = new_table("job", "state", ">done", ">failed", ">total", ">rate", ">left")
     for each in found:
         table.add_row(
             printable(each.name),
@@ -270,9 +245,9 @@ def _failures(batch: Job[Any], choice: _Choice) -> list[FailedUnitJson]:
     ]
 
 
-def _failed_rows(job: FileJob, choice: _Choice) -> list[FailedRowJson]:
+def _failed_rows(job: FileJob, choice: _Choice) -> list[FailedRow]:
     counted = job.progress().failed
-    rows = [FailedRowJson(*row) for row in job.failed(group=choice.group)]
+    rows = [*job.failed(group=choice.group)]
     if counted and not rows and not choice.group:
         raise OutputUnreachable(
             f"job {job.name!r} has failed rows ({counted:,}), but this host finds none in "
@@ -289,14 +264,11 @@ def _failed_rows(job: FileJob, choice: _Choice) -> list[FailedRowJson]:
     return rows[: choice.limit or None]
 
 
-def _failed_row_list(rows: Sequence[FailedRowJson]) -> RenderableType:
+def _failed_row_list(rows: Sequence[FailedRow]) -> RenderableType:
     """All errors, and the traceback of the first one."""
     if not rows:
         return "no rows have failed"
-    table = Table()
-    table.add_column("file", overflow="fold")
-    table.add_column("number", justify="right")
-    table.add_column("error", overflow="fold")
+    table = new_table("file", ">number", "error")
     for each in rows:
         number = "" if each.number is None else str(each.number)
         table.add_row(printable(each.file), number, each.error)
@@ -305,12 +277,10 @@ def _failed_row_list(rows: Sequence[FailedRowJson]) -> RenderableType:
 
 
 def _shortened(value: object) -> str:
-    short = reprlib.Repr()
-    short.maxstring = short.maxother = 200
-    return short.repr(value)
+    return reprlib.Repr(maxstring=200, maxother=200).repr(value)
 
 
-def _running(batch: Job[Any]) -> list[Running]:
+def _running(batch: Job[Any]) -> list[RunningUnit]:
     from raycons.features.jobs.input_files.tables.shards import describe_shard
     from raycons.features.jobs.map_batches.blocking import FileJob
 
@@ -320,26 +290,18 @@ def _running(batch: Job[Any]) -> list[Running]:
         file, number, total, _ = given.shard
         return printable(describe_shard(file.path, number, total))
 
-    return [Running(*each._replace(input=describe(each.input))) for each in batch.running()]
+    return [each._replace(input=describe(each.input)) for each in batch.running()]
 
 
-def _running_list(units: Sequence[Running]) -> RenderableType:
+def _running_list(units: Sequence[RunningUnit]) -> RenderableType:
     from raycons.features.jobs.maps.progress import format_duration
 
     if not units:
         return "no units are running"
-    table = Table()
-    table.add_column("unit", justify="right")
-    table.add_column("input", overflow="fold")
-    for column in ("attempt", "age"):
-        table.add_column(column, justify="right")
-    table.add_column("host", overflow="fold")
-    table.add_column("process", justify="right")
-    for each in units:
-        age = format_duration(each.age_s) + " (straggler)" * each.is_straggler
-        table.add_row(
-            str(each.number), each.input, str(each.attempt), age, each.host, str(each.pid)
-        )
+    table = new_table(">unit", "input", ">attempt", ">age", "host", ">process")
+    for number, given, attempt, age_s, host, pid, is_straggler in units:
+        age = format_duration(age_s) + " (straggler)" * is_straggler
+        table.add_row(str(number), given, str(attempt), age, host, str(pid))
     return table
 
 
@@ -347,11 +309,43 @@ def _failure_list(failures: Sequence[FailedUnitJson]) -> RenderableType:
     """All errors, and the traceback of the first one."""
     if not failures:
         return "no units have failed"
-    table = Table()
-    table.add_column("unit", justify="right")
-    for column in ("input", "error"):
-        table.add_column(column, overflow="fold")
+    table = new_table(">unit", "input", "error")
     for each in failures:
         table.add_row(str(each.number), each.input, each.error)
     heading = Text(f"unit {failures[0].number} (use --format json for all tracebacks):", "bold")
     return Group(table, heading, failures[0].traceback.rstrip())
+
+
+def _export(cluster: str | None, name: str, file: str, form: Format, *, watch: bool) -> int:
+    """Write the units that have ended; returns the exit code."""
+    from raycons.features.jobs.maps.tables.destinations import Destination
+    from raycons.features.jobs.maps.tables.methods import export_file
+
+    Destination(file)  # so a wrong suffix shows without a cluster
+    with connected(cluster) as found:
+        batch = found.job(name, errors="return")
+        destination = export_file(file, batch._spec)
+        if watch:
+            destination.scratch().close()  # so a wrong path shows before the wait
+            batch.watch()
+        sys.path.append(os.getcwd())  # the results may be of the program's own classes
+        of_files = batch.progress() if batch._spec.output else None
+        counts = batch._export(destination, watch, None)
+    pending = counts.total - counts.rows
+    if of_files is not None:  # whose function may return any number of rows
+        counts = counts._replace(failed=of_files.failed, total=of_files.total)
+    noun = "row" if counts.rows == 1 else "rows"
+    words = f"wrote {counts.rows:,} {noun} to {printable(destination.url)}"
+    if counts.failed:
+        words += f"; failed: {counts.failed:,}"
+    if pending > 0:
+        words += f"; unfinished and omitted: {pending:,} (add --watch to wait for them)"
+    emit({"name": name, "file": destination.url, **counts._asdict()}, form, words)
+    if of_files is not None and not of_files.finished:
+        note("the job has not finished, so the file may lack rows. Add --watch to wait for them")
+    if counts.unreadable:
+        note(
+            f"rows whose input or result cannot be unpickled here: {counts.unreadable:,}. Run the "
+            "command in the program's folder and environment; the file contains the errors"
+        )
+    return int(bool(counts.unreadable or (watch and counts.failed)))

@@ -45,7 +45,7 @@ SECTIONS = {
     "Build on a cluster": {
         "kv": Entry("keyvalue:kv", "Read and write keys."),
         "watch": Entry(
-            "watch:watch", "Print changes to the keys that begin with PREFIX until interrupted."
+            "keyvalue:watch", "Print changes to the keys that begin with PREFIX until interrupted."
         ),
         "lock": Entry("locks:lock", "Run COMMAND while holding LOCK, and return its exit code."),
         "locks": Entry(

@@ -21,17 +21,13 @@ def check_runnable(command: Sequence[str]) -> None:
         raise BadArgument(f"cannot run {command[0]!r}: there is no such program")
 
 
-def tied_to_parent(command: Sequence[str]) -> list[str]:
-    """The command, changed so that it ends with this process, as the lock or the item does."""
-    return processes.bound(command)
-
-
 def start(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
     """Start the command with `Popen`'s options; the result ends with the last of its processes."""
     # The reaper inherits the mask, so these signals wait until it is ready for them.
     former = signal.pthread_sigmask(signal.SIG_BLOCK, {reaper.ASK, reaper.END})
     try:
-        return subprocess.Popen(tied_to_parent(command), **options)
+        # The command ends with this process, as the lock or the item does.
+        return subprocess.Popen(processes.bound(command), **options)
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, former)
 

@@ -10,19 +10,20 @@ import warnings
 from typing import TYPE_CHECKING, Any
 
 import click
-import msgspec
+from click.core import ParameterSource
 from rich import box
 from rich.console import Group
 from rich.live import Live
 from rich.table import Table
 
-from raycons.cli import local_ray, open_transactions
+from raycons.cli import local_ray
 from raycons.cli.archive_status import show_archive
 from raycons.cli.etcd import gateway_options
-from raycons.cli.integrity import show_integrity
 from raycons.cli.output import Format, Text, emit, format_option, note, stdout
 from raycons.cli.session import (
+    CONNECT_TIMEOUT_S,
     configure_ray,
+    connected,
     connected_read_only,
     name_option,
     quorums_option,
@@ -30,6 +31,7 @@ from raycons.cli.session import (
     running_option,
     timeout_option,
 )
+from raycons.cli.transactions import ABANDON_OPTION, check_no_open_transactions
 from raycons.config import PROTOCOLS
 from raycons.errors import ArchiveError, ClusterNotFound, RayconsError
 from raycons.features.api.quorums import parse_quorums
@@ -40,10 +42,12 @@ if TYPE_CHECKING:
 
     from raycons.features.archive.settings import ArchiveSettings
     from raycons.features.etcd.settings import EtcdSettings
+    from raycons.runtime.cluster.integrity import IntegrityReport
     from raycons.runtime.cluster.listing import ClusterSummary
     from raycons.runtime.cluster.status import ArchiveStatus, ClusterStatus
 
 WATCH_S = 1.0
+VERIFY_TIMEOUT_S = 3600.0
 
 
 def _port_range(
@@ -74,14 +78,6 @@ def _hosts(
             )
         labels[label] = condition
     return labels
-
-
-class StopResult(msgspec.Struct, frozen=True):
-    """The result of `down`."""
-
-    name: str
-    destroyed: bool
-    ray_stopped: bool
 
 
 @click.command()
@@ -239,7 +235,7 @@ def join_or_start_ray(name: str) -> Iterator[None]:
 )
 @click.option("--yes", is_flag=True, help="Do not ask before deleting data.")
 @click.option(
-    open_transactions.OPTION,
+    ABANDON_OPTION,
     "abandons",
     is_flag=True,
     help="Delete the data even if databases are waiting for transaction decisions.",
@@ -267,7 +263,7 @@ def down(
         _confirm(name)
     configure_ray()
     if destroy and not abandons:
-        open_transactions.check_no_open_transactions(name, asks=not yes)
+        check_no_open_transactions(name, asks=not yes)
     data = "its data is deleted" if destroy else "its data is kept"
     try:
         with warnings.catch_warnings(action="error", category=DataLostWarning):
@@ -280,9 +276,9 @@ def down(
             note("no clusters are left: stopped the Ray instance that `raycons up` started")
         raise
     stops_ray = _end_unused_ray()
-    done = StopResult(name, destroy, stops_ray)
+    done = {"name": name, "destroyed": destroy, "ray_stopped": stops_ray}
     ending = "; also stopped the Ray instance that `raycons up` started" if stops_ray else ""
-    emit(done, form, lambda: f"{name} is stopped, {data}{ending}")
+    emit(done, form, f"{name} is stopped, {data}{ending}")
 
 
 def _confirm(name: str) -> None:
@@ -359,7 +355,7 @@ def status(
     if verify:
         if watch or archive is not None:
             raise click.UsageError("--verify cannot be combined with --watch or --archive")
-        return show_integrity(name, form, timeout, status_table)
+        return _verify(name, form, timeout)
     if archive is not None:
         return show_archive(archive, name, form, timeout, watch=watch)
     with connected_read_only(name) as cluster:
@@ -368,7 +364,7 @@ def status(
             emit(now, form, lambda: status_table(now))
         elif form == "json":
             while True:
-                emit(now, form, lambda: "")
+                emit(now, form, "")
                 time.sleep(WATCH_S)
                 now = cluster.status(timeout=timeout)
         else:
@@ -474,3 +470,49 @@ def _archive_line(archive: ArchiveStatus) -> Text:
 
 def _mebibytes(size_bytes: int) -> str:
     return f"{size_bytes / 2**20:.1f} MiB"
+
+
+def _verify(name: str | None, form: Format, timeout: float) -> int:
+    """Check the cluster's data, and print the result below its status; returns the exit code."""
+    from raycons.runtime.client.background import background
+    from raycons.runtime.cluster.integrity_check import check_integrity
+    from raycons.runtime.cluster.settings import check_seconds
+
+    if click.get_current_context().get_parameter_source("timeout") is ParameterSource.DEFAULT:
+        timeout = VERIFY_TIMEOUT_S
+    check_seconds("timeout", timeout)
+    with connected(name) as cluster:
+        status = cluster.status(timeout=CONNECT_TIMEOUT_S)
+        report = background().run(check_integrity(status, timeout))
+    emit(
+        {**status.to_dict(), "verify": report},
+        form,
+        lambda: Group(status_table(status), Text(), _integrity_table(report)),
+    )
+    return 0 if report.ok else 1
+
+
+def _integrity_table(report: IntegrityReport) -> Group:
+    """The result of a check for a terminal."""
+    table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), pad_edge=False, show_edge=False)
+    for column in ("id", "store", "comparison", "digest"):
+        table.add_column(column, no_wrap=True)
+    for one in report.members:
+        table.add_row(
+            str(one.id),
+            Text(one.store, style="red" if one.id in report.damaged else ""),
+            Text(one.comparison, style="red" if one.comparison == "disagrees" else ""),
+            one.digest[:16],
+        )
+    read = sum(one.store in ("intact", "damaged") for one in report.members)
+    compared = sum(one.comparison != "not compared" for one in report.members)
+    states = "no states" if report.index is None else f"{compared} at index {report.index:,}"
+    head = f"verify: read {read} of {len(report.members)} stores, and compared {states}"
+    reasons = [f"replica {one.id}: {one.reason}" for one in report.members if one.reason]
+    folders = [
+        f"replica {one.id} has its store in {one.folder} on {one.hostname}"
+        for one in report.members
+        if one.folder and (one.id in report.damaged or one.comparison == "disagrees")
+    ]
+    advice = report.advice or ("Found no damage and no disagreement.",)
+    return Group(Text(head), table, *map(Text, (*reasons, *folders, *advice)))

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-import msgspec
 
 from raycons.cli.output import Format, format_option, json_line, note
 from raycons.cli.session import configure_ray, connected, running_option
@@ -29,12 +28,6 @@ port_option = click.option(
     help=f"The dashboard's port, or 0 for any free port. [default: {PORT}, if it is free]",
 )
 _file = click.Path(dir_okay=False, path_type=Path)
-
-
-class Listening(msgspec.Struct, frozen=True):
-    """Where a dashboard is, for JSON."""
-
-    url: str
 
 
 @click.command(name="dashboard")
@@ -118,7 +111,7 @@ async def _serve(
                 raise
             port = await stack.enter_async_context(serving(name, access, host, 0, tls))
         url = f"{'https' if tls else 'http'}://{_shown(host)}:{port}/{access.token}/"
-        click.echo(json_line(Listening(url)) if form == "json" else url)
+        click.echo(json_line({"url": url}) if form == "json" else url)
         note(f"serving the dashboard of cluster {name!r} at this URL; press Ctrl-C to stop")
         await asyncio.Event().wait()
 

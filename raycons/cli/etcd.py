@@ -139,7 +139,7 @@ def _serve(name: str | None, settings: EtcdSettings, form: Format) -> NoReturn:
     listening = background().run(listen(cluster_spec, settings, beside_members=False))
     try:
         lookout, url = ClusterMonitor(cluster_spec, listening.client), listening.gateway.url
-        emit({"name": cluster_spec.name, "url": url}, form, lambda: url)
+        emit({"name": cluster_spec.name, "url": url}, form, url)
         while True:
             time.sleep(POLL_S)
             background().run(lookout.poll())

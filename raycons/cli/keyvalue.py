@@ -1,4 +1,4 @@
-"""`raycons kv`: one operation on the store of a running cluster."""
+"""`raycons kv` and `watch`: one operation on the store of a running cluster, or its changes."""
 
 from __future__ import annotations
 
@@ -11,13 +11,14 @@ import msgspec
 from rich.table import Table
 
 from raycons.cli.hints import AliasGroup, TextCommand
-from raycons.cli.output import Format, emit, format_option, note
+from raycons.cli.output import Format, emit, format_option, json_line, new_table, note
 from raycons.cli.session import connected, running_option, timeout_option
-from raycons.util.formatting import printable_lines
+from raycons.util.formatting import printable, printable_lines
 
 if TYPE_CHECKING:
     from raycons.features.kv.blocking import Kv
     from raycons.features.kv.entries import Entry
+    from raycons.features.kv.watch import Change
 
 
 def argument_bytes(text: str) -> bytes:
@@ -48,33 +49,12 @@ class EntryJson(msgspec.Struct, frozen=True, omit_defaults=True):
     lag_s: Lag = msgspec.UNSET
 
 
-class WriteResult(msgspec.Struct, frozen=True):
-    """The result of a put or an append."""
-
-    key: str
-    revision: int
-
-
 class NotFoundResult(msgspec.Struct, frozen=True):
     """There is no such key."""
 
     key: str
     found: bool = False
     lag_s: Lag = msgspec.UNSET
-
-
-class DeleteResult(msgspec.Struct, frozen=True):
-    """The result of a delete."""
-
-    key: str
-    deleted: int
-
-
-class SwapResult(msgspec.Struct, frozen=True):
-    """The result of a compare-and-swap."""
-
-    key: str
-    succeeded: bool
 
 
 class RangeResult(msgspec.Struct, frozen=True):
@@ -87,18 +67,17 @@ class RangeResult(msgspec.Struct, frozen=True):
     lag_s: Lag = msgspec.UNSET
 
 
-def to_json(entry: Any) -> EntryJson:
-    """An entry of the store, in a form for JSON."""
-    text: str | None = None
-    coded: str | None = None
-    if entry.value is not None:
-        try:
-            text = entry.value.decode("utf-8")
-        except UnicodeDecodeError:
-            coded = base64.b64encode(entry.value).decode("ascii")
-    return EntryJson(
-        entry.name, entry.mod_revision, entry.version, entry.create_revision, text, coded
-    )
+def _entry_json(entry: Entry[bytes]) -> EntryJson:
+    revisions = entry.mod_revision, entry.version, entry.create_revision
+    return EntryJson(entry.name, *revisions, *_text_or_base64(entry.value))
+
+
+def _text_or_base64(value: bytes | None) -> tuple[str | None, str | None]:
+    """The fields `value` and `value_base64`."""
+    try:
+        return None if value is None else value.decode(), None
+    except UnicodeDecodeError as error:
+        return None, base64.b64encode(error.object).decode()
 
 
 def value_bytes(value: str) -> bytes:
@@ -147,11 +126,11 @@ def get(
         note(_age(lag_s))
     if entry is None:
         if form == "json":
-            emit(NotFoundResult(key_name(key), lag_s=lag_s), form, lambda: "")
+            emit(NotFoundResult(key_name(key), lag_s=lag_s), form, "")
         click.echo(f"raycons: there is no key {key_name(key)!r}", err=True)
         return 1
     if form == "json":
-        emit(msgspec.structs.replace(to_json(entry), lag_s=lag_s), form, lambda: "")
+        emit(msgspec.structs.replace(_entry_json(entry), lag_s=lag_s), form, "")
     else:
         _write(entry.value or b"")
     return 0
@@ -192,8 +171,8 @@ def put(key: str, value: str, name: str | None, timeout: float, form: Format) ->
     """Set KEY to VALUE."""
     content = value_bytes(value)
     with connected(name) as cluster:
-        done = WriteResult(key_name(key), cluster.kv().put(key, content, timeout=timeout))
-    emit(done, form, lambda: f"{done.key} at revision {done.revision}")
+        revision = cluster.kv().put(key, content, timeout=timeout)
+    _emit_written(key_name(key), revision, form)
 
 
 @kv.command(cls=TextCommand)
@@ -206,8 +185,12 @@ def append(key: str, value: str, name: str | None, timeout: float, form: Format)
     """Append VALUE to the value of KEY, creating KEY if needed."""
     content = value_bytes(value)
     with connected(name) as cluster:
-        done = WriteResult(key_name(key), cluster.kv().append(key, content, timeout=timeout))
-    emit(done, form, lambda: f"{done.key} at revision {done.revision}")
+        revision = cluster.kv().append(key, content, timeout=timeout)
+    _emit_written(key_name(key), revision, form)
+
+
+def _emit_written(key: str, revision: int, form: Format) -> None:
+    emit({"key": key, "revision": revision}, form, f"{key} at revision {revision}")
 
 
 @kv.command(cls=TextCommand)
@@ -224,7 +207,7 @@ def delete(key: str, name: str | None, timeout: float, prefix: bool, form: Forma
             count = store.delete_range(prefix=key, timeout=timeout)
         else:
             count = store.delete(key, timeout=timeout)
-    emit(DeleteResult(key_name(key), count), form, lambda: f"{count} removed")
+    emit({"key": key_name(key), "deleted": count}, form, f"{count} removed")
 
 
 @kv.command(cls=TextCommand)
@@ -239,56 +222,24 @@ def delete(key: str, name: str | None, timeout: float, prefix: bool, form: Forma
 @click.option("--revision", default=0, help="Read at this revision; 0 means the latest.")
 @stale_option
 @format_option
-def range(
-    prefix: str,
-    name: str | None,
-    timeout: float,
-    start: str | None,
-    end: str | None,
-    limit: int,
-    keys_only: bool,
-    descending: bool,
-    revision: int,
-    stale: bool,
-    form: Format,
-) -> None:
+def range(prefix: str, name: str | None, stale: bool, form: Format, **options: Any) -> None:
     """List the keys that begin with PREFIX, or from --start to --end, in order."""
-    bounds: dict[str, Any] = {"start": start, "end": end}
-    if start is None and end is None:
-        bounds = {"prefix": prefix}
+    if options["start"] is None and options["end"] is None:
+        options["prefix"] = prefix
     elif prefix:
         raise click.UsageError("pass PREFIX, or --start and --end, not both")
     with connected(name) as cluster:
-        found = cluster.kv().range(
-            **bounds,
-            limit=limit,
-            keys_only=keys_only,
-            descending=descending,
-            revision=revision,
-            level="stale" if stale else "linearizable",
-            timeout=timeout,
-        )
-    listed = RangeResult(
-        found.revision,
-        found.count,
-        found.more,
-        [to_json(one) for one in found],
-        found.lag_s if stale else msgspec.UNSET,
-    )
+        found = cluster.kv().range(**options, level="stale" if stale else "linearizable")
+    lag_s = found.lag_s if stale else msgspec.UNSET
+    listed = RangeResult(found.revision, found.count, found.more, [*map(_entry_json, found)], lag_s)
     emit(listed, form, lambda: _table(listed))
 
 
 def _table(listed: RangeResult) -> Table:
     more = f" of {listed.count:,}" if listed.more else ""
     age = "" if isinstance(listed.lag_s, msgspec.UnsetType) else f", {_age(listed.lag_s)}"
-    table = Table(
-        caption=f"{len(listed.entries):,}{more} keys at revision {listed.revision:,}{age}",
-        caption_justify="left",
-    )
-    table.add_column("key", overflow="fold")
-    table.add_column("value", overflow="fold")
-    table.add_column("revision", justify="right")
-    table.add_column("version", justify="right")
+    caption = f"{len(listed.entries):,}{more} keys at revision {listed.revision:,}{age}"
+    table = new_table("key", "value", ">revision", ">version", caption=caption)
     for one in listed.entries:
         value = one.value if one.value_base64 is None else f"base64:{one.value_base64}"
         table.add_row(one.key, value or "", str(one.revision), str(one.version))
@@ -323,6 +274,58 @@ def cas(
         )
     unexpected = "already exists" if expected is None else "is absent or has another value"
     what = "is set" if succeeded else f"{unexpected}; nothing was changed"
-    done = SwapResult(key_name(key), succeeded)
-    emit(done, form, lambda: f"{done.key} {what}")
+    emit({"key": key_name(key), "succeeded": succeeded}, form, f"{key_name(key)} {what}")
     return 0 if succeeded else 1
+
+
+class ChangeJson(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A change for JSON, with the value as text if it is UTF-8, and otherwise as base64."""
+
+    key: str
+    revision: int
+    last: bool  # whether it is the last change of its revision
+    deleted: bool = False
+    value: str | None = None
+    value_base64: str | None = None
+
+
+def change_json(change: Change[bytes]) -> ChangeJson:
+    """A change for JSON."""
+    value = _text_or_base64(change.value)
+    return ChangeJson(change.name, change.revision, change.last, change.value is None, *value)
+
+
+def format_change(one: ChangeJson) -> str:
+    r"""A change as a readable line.
+
+    >>> format_change(ChangeJson("jobs/1", 7, True, value="two\nlines"))
+    '7  jobs/1 = two\\nlines'
+    >>> format_change(ChangeJson("jobs/1", 8, True, True))
+    '8  jobs/1 deleted'
+    """
+    if one.deleted:
+        what = "deleted"
+    elif one.value is None:
+        what = f"= base64:{one.value_base64}"
+    else:
+        what = f"= {one.value}"
+    return printable(f"{one.revision}  {one.key} {what}")
+
+
+@click.command(cls=TextCommand)
+@click.argument("prefix", default="")
+@running_option
+@click.option("--after", type=int, help="Start after this revision instead of now.")
+@click.option("--timeout", type=float, help="Exit after this many seconds without a change.")
+@format_option
+def watch(
+    prefix: str, name: str | None, after: int | None, timeout: float | None, form: Format
+) -> None:
+    """Print changes to the keys that begin with PREFIX until interrupted.
+
+    With --format json, each line is a JSON object.
+    """
+    with connected(name) as cluster:
+        for change in cluster.kv().watch(prefix, after=after, timeout=timeout):
+            one = change_json(change)
+            click.echo(json_line(one) if form == "json" else format_change(one))

@@ -7,11 +7,10 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
-import msgspec
 from rich.table import Table
 
 from raycons.cli import child_process
-from raycons.cli.output import Format, emit, format_option
+from raycons.cli.output import Format, emit, format_option, new_table
 from raycons.cli.session import connected, running_option
 from raycons.util.formatting import printable
 
@@ -77,34 +76,13 @@ def locks(prefix: str, name: str | None, form: Format) -> None:
     """
     with connected(name) as cluster:
         found = cluster.locks(prefix)
-    emit([_to_json(each) for each in found], form, lambda: _table(found))
-
-
-class ClaimantJson(msgspec.Struct, frozen=True):
-    """One row of the list."""
-
-    kind: str
-    name: str
-    holds: bool
-    token: int
-    seconds: float
-    host: str
-    pid: int
-    program: str
-    units: int
-    capacity: int
-
-
-def _to_json(each: Claimant) -> ClaimantJson:
-    return ClaimantJson(holds=each.holds, **each._asdict())
+    rows = [{"kind": it.kind, "name": it.name, "holds": it.holds} | it._asdict() for it in found]
+    emit(rows, form, lambda: _table(found))
 
 
 def _table(found: Sequence[Claimant]) -> Table:
-    table = Table(caption=f"{len(found):,} programs", caption_justify="left")
-    for column in ("lock", "state", "host", "program"):
-        table.add_column(column, overflow="fold")
-    for column in ("pid", "seconds", "token"):
-        table.add_column(column, justify="right")
+    headers = "lock", "state", "host", "program", ">pid", ">seconds", ">token"
+    table = new_table(*headers, caption=f"{len(found):,} programs")
     for each in found:
         table.add_row(
             printable(f"{each.kind}/{each.name}"),

@@ -32,7 +32,7 @@ def add(name: str | None, timeout: float, form: Format) -> None:
         added = cluster.add_member(timeout=timeout)
         status = cluster.status()
     changed = MembershipResult(status.voters, status.leader, added=added)
-    emit(changed, form, lambda: f"replica {added} was added; voters: {_join_ids(status.voters)}")
+    emit(changed, form, f"replica {added} was added; voters: {_join_ids(status.voters)}")
 
 
 @members.command()
@@ -46,9 +46,7 @@ def remove(replica: int, name: str | None, timeout: float, form: Format) -> None
         cluster.remove_member(replica, timeout=timeout)
         status = cluster.status()
     changed = MembershipResult(status.voters, status.leader, removed=replica)
-    emit(
-        changed, form, lambda: f"replica {replica} was removed; voters: {_join_ids(status.voters)}"
-    )
+    emit(changed, form, f"replica {replica} was removed; voters: {_join_ids(status.voters)}")
 
 
 @members.command()
@@ -61,7 +59,7 @@ def transfer(replica: int, name: str | None, timeout: float, form: Format) -> No
     with connected(name) as cluster:
         leader = cluster.transfer_leader(replica, timeout=timeout)
         voters = cluster.members()
-    emit(MembershipResult(voters, leader), form, lambda: f"replica {leader} is the leader")
+    emit(MembershipResult(voters, leader), form, f"replica {leader} is the leader")
 
 
 def _join_ids(ids: tuple[int, ...]) -> str:

@@ -6,7 +6,7 @@ such as a command or a path, is outside of tables, which fold long cells.
 
 import json
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Literal
 
@@ -14,14 +14,16 @@ import click
 import msgspec
 import rich.text
 from rich.console import Console, RenderableType
-from rich.table import Table
+from rich.table import Column, Table
 
 from raycons.errors import BadArgument
-from raycons.util.formatting import printable_lines
+from raycons.util.error_groups import ErrorGroup, example_of
+from raycons.util.formatting import printable, printable_lines
 
 Format = Literal["table", "json"]
 
 MAX_WIDTH = 10_000
+MAX_LINES = 5  # of recent errors, for one batch or queue
 
 
 class Text(rich.text.Text):
@@ -66,12 +68,24 @@ def check_directory(file: Path) -> None:
         raise BadArgument(f"{file}: there is no such directory; create it first")
 
 
-def emit(report: object, form: Format, table: Callable[[], RenderableType]) -> None:
-    """Write `report` as one line of JSON, or as the result of `table`."""
+def emit(report: object, form: Format, shown: str | Callable[[], RenderableType]) -> None:
+    """Write `report` as one line of JSON; or else `shown`, which is a text or builds a table."""
     if form == "json":
         click.echo(json_line(report))
     else:
-        stdout.print(table())
+        stdout.print(shown if isinstance(shown, str) else shown())
+
+
+def new_table(*headers: str | Column, caption: str | None = None) -> Table:
+    """A table whose cells fold. As in a format, ">" before a header aligns it to the right."""
+
+    def column(header: str) -> Column:
+        if header.startswith(">"):
+            return Column(header[1:], justify="right")
+        return Column(header, overflow="fold")
+
+    columns = (column(each) if isinstance(each, str) else each for each in headers)
+    return Table(*columns, caption=caption, caption_justify="left")
 
 
 def json_line(report: object) -> str:
@@ -128,3 +142,25 @@ def text(value: object) -> str:
             return "-"
         case _:
             return str(value)
+
+
+def group_table(groups: Sequence[ErrorGroup], noun: str) -> RenderableType:
+    """The groups of failed units, rows or items, which `noun` names."""
+    if not groups:
+        return f"no {noun}s have failed"
+    caption = "list a group with --failed --group GROUP, or retry it with --retry --group GROUP"
+    table = new_table(Column("group", no_wrap=True), f">{noun}s", "first error", caption=caption)
+    for each in groups:
+        table.add_row(each.id, f"{each.count:,}", printable(example_of(each.error)))
+    return table
+
+
+def retry_lines(name: str, groups: Sequence[ErrorGroup]) -> list[str]:
+    """The attempts of a batch or queue that will be tried again."""
+    if not groups:
+        return []
+    total = f"{sum(each.count for each in groups):,}"
+    return [
+        f"{printable(name)}: retries in the last minute: {total}",
+        *(f"  {each.count:>{len(total)},}  {printable(each.error)}" for each in groups[:MAX_LINES]),
+    ]

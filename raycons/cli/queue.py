@@ -8,11 +8,19 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 from rich.console import Group, RenderableType
-from rich.table import Table
+from rich.table import Column, Table
 
-from raycons.cli.error_groups import group_table, retry_lines
 from raycons.cli.keyvalue import value_bytes
-from raycons.cli.output import Format, Text, emit, format_option, note
+from raycons.cli.output import (
+    Format,
+    Text,
+    emit,
+    format_option,
+    group_table,
+    new_table,
+    note,
+    retry_lines,
+)
 from raycons.cli.queue_work import CODECS, as_bytes, encode_text, run_worker
 from raycons.cli.session import connected, running_option
 from raycons.util.error_groups import ErrorGroup, most_varied
@@ -251,16 +259,12 @@ def _overview(cluster: Cluster) -> Overview:
 
 
 def _overview_tables(overview: Overview) -> RenderableType:
-    queues = Table(caption=f"{len(overview.queues):,} queues with items", caption_justify="left")
-    queues.add_column("queue", overflow="fold")
-    for column in ("free", "delayed", "taken", "failed"):
-        queues.add_column(column, justify="right")
+    caption = f"{len(overview.queues):,} queues with items"
+    queues = new_table("queue", ">free", ">delayed", ">taken", ">failed", caption=caption)
     for name, *numbers, _, paused, _, _ in map(msgspec.structs.astuple, overview.queues):
         label = printable(name) + (" (paused)" if paused else "")
         queues.add_row(label, *(f"{number:,}" for number in numbers))
-    schedules = Table()
-    for column in ("queue", "schedule", "every", "zone", "missed", "next tick"):
-        schedules.add_column(column, overflow="fold")
+    schedules = new_table("queue", "schedule", "every", "zone", "missed", "next tick")
     for each in overview.schedules:
         when = each.when if isinstance(each.when, str) else f"{each.when:g} s"
         next_tick = "paused" if each.paused else each.next or "-"
@@ -288,10 +292,9 @@ def _items(queue: Queue[bytes], action: str, given: dict[str, Any]) -> list[Item
 
 
 def _items_table(items: Sequence[ItemJson]) -> Table:
-    table = Table(caption=f"{len(items):,} items, oldest first", caption_justify="left")
-    table.add_column("id", justify="right", no_wrap=True)
-    for column in ("state", "priority", "key", "returns", "value", "last error"):
-        table.add_column(column, overflow="fold")
+    id = Column("id", justify="right", no_wrap=True)
+    headers = id, "state", "priority", "key", "returns", "value", "last error"
+    table = new_table(*headers, caption=f"{len(items):,} items, oldest first")
     for item in items:
         table.add_row(
             str(item.id),

@@ -33,4 +33,4 @@ def skip_call(call: int, name: str | None, timeout: float, form: Format) -> None
     check_seconds("timeout", timeout)
     with connected(name) as cluster:
         method = background().run(skip(cluster.name))
-    emit({"call": call, "method": method}, form, lambda: f"call {call} of {method} was dropped")
+    emit({"call": call, "method": method}, form, f"call {call} of {method} was dropped")

@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.cli import child_process, locks, queue
+from raycons.cli import locks, queue
 from raycons.cli.output import Terminal
 from raycons.cli.queue_work import MAX_SAMPLED, RESULT_BYTES, as_bytes, run_worker
 from raycons.errors import BadArgument
@@ -25,6 +25,7 @@ from raycons.features.locks.claimants import Claimant
 from raycons.runtime.state_machines.contract import Table
 from raycons.runtime.state_machines.kv.queues import schedules
 from raycons.runtime.system import processes
+from raycons.runtime.system.processes import bound
 from tests.features.queues.test_workers import Program, _without_a_handler, program  # noqa: F401
 from tests.waiting import eventually
 
@@ -136,7 +137,7 @@ def test_a_long_result_and_a_long_error_begin_with_a_whole_character(program: Pr
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, subprocess restores the signals")
 @pytest.mark.parametrize("number", [signal.SIGPIPE, signal.SIGXFSZ])
 def test_a_command_inherits_no_signal_that_python_ignores(number: int) -> None:
-    command = child_process.tied_to_parent(["sh", "-c", f"ulimit -c 0; kill -{number} $$"])
+    command = bound(["sh", "-c", f"ulimit -c 0; kill -{number} $$"])
     assert subprocess.run(command, check=False).returncode == -number
 
 

@@ -14,12 +14,13 @@ import click
 import msgspec
 import pytest
 
-from raycons.cli import actors, clusters, keyvalue, locks, main, output, transactions, watch
+from raycons.cli import actors, clusters, keyvalue, locks, main, output, transactions
 from raycons.cli.tools import proofs
 from raycons.errors import RayconsError
 from raycons.features.durable_actors.listing import DurableActorInfo
 from raycons.features.kv.watch import Change
 from raycons.features.locks.claimants import Claimant
+from raycons.features.transactions.listing import DatabaseInfo
 from raycons.lab.chaos.proofs import Proof
 from raycons.runtime.cluster.listing import ClusterSummary
 
@@ -37,20 +38,18 @@ REPORTS: list[tuple[Any, Callable[[], Any]]] = [
         ),
     ),
     (
-        locks.ClaimantJson("lock", EVIL, True, 1, 1.0, "host", 1, EVIL, 1, 1),
+        Claimant("lock", EVIL, 1, 1.0, "host", 1, EVIL, 1, 1)._asdict(),
         lambda: locks._table([Claimant("lock", EVIL, 1, 1.0, "host", 1, EVIL, 1, 1)]),
     ),
     (
-        actors.ActorJson(EVIL, EVIL, True, "host", 1, 1, 1),
+        DurableActorInfo(EVIL, EVIL, True, "host", 1, 1, 1)._asdict(),
         lambda: actors._table([DurableActorInfo(EVIL, EVIL, True, "host", 1, 1, 1)]),
     ),
     (
         [],
         lambda: transactions._tables(
-            transactions.Report(
-                [transactions.TransactionJson("1", 1.0, "none yet", (EVIL,))],
-                [transactions.DatabaseJson(EVIL, EVIL, EVIL)],
-            )
+            [transactions.TransactionJson("1", 1.0, "none yet", (EVIL,))],
+            [DatabaseInfo(EVIL, EVIL, EVIL)],
         ),
     ),
     (
@@ -83,7 +82,7 @@ def test_tables_and_json_show_control_characters_escaped(
 
 def test_a_change_is_one_line_without_control_characters() -> None:
     change = Change(b"\x1b[2J", b"\xc2\x9b\n", 7, 7, 1, last=True)
-    assert watch.format_change(watch.to_json(change)) == r"7  \x1b[2J = \x9b\n"
+    assert keyvalue.format_change(keyvalue.change_json(change)) == r"7  \x1b[2J = \x9b\n"
 
 
 def test_a_value_keeps_its_bytes_only_outside_of_a_terminal(

@@ -102,7 +102,7 @@ def test_an_export_neither_enters_the_output_nor_hides_a_lost_file(job: Job) -> 
 def test_the_command_exports_and_says_what_is_missing(job: Job, tmp_path: Path) -> None:
     def run(*arguments: object) -> tuple[int, str]:
         given = ["job", "--export", *map(str, arguments)]
-        with mock.patch("raycons.cli.batch_export.connected", return_value=nullcontext(cluster)):
+        with mock.patch("raycons.cli.batch.connected", return_value=nullcontext(cluster)):
             done = CliRunner().invoke(command, given, standalone_mode=False, catch_exceptions=False)
         return done.return_value, " ".join(done.output.split())
 
