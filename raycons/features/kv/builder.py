@@ -189,10 +189,8 @@ class OperationBuilder[V]:
     ) -> commands.Range:
         """Check the arguments, and build the query."""
         first, last = self.span(prefix, start, end)
-        limit, revision = (
-            check_whole_number("limit", limit),
-            check_whole_number("revision", revision),
-        )
+        limit = check_whole_number("limit", limit)
+        revision = check_whole_number("revision", revision)
         return commands.Range(
             first, last, limit, revision, keys_only=bool(keys_only), descending=bool(descending)
         )

@@ -85,13 +85,8 @@ class AnyLoopLock:
         self._note_holder()
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        at: TracebackType | None,
-    ) -> None:
-        await self._lock.__aexit__(kind, error, at)
+    async def __aexit__(self, *exception: Any) -> None:
+        await self._lock.__aexit__(*exception)
 
     def __enter__(self) -> Self:
         self._lock.__enter__()

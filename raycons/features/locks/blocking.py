@@ -1,7 +1,7 @@
 """Locks, elections and leases for ordinary, blocking code; safe from many threads.
 
 Each method waits for the asyncio method of the same name (`raycons.features.locks.handles`), unless
-its thread can do the work by itself (`raycons.features.locks.direct`). A forked child inherits
+its thread can do the work by itself (`client.claims.direct_claims`). A forked child inherits
 these objects, but no locks or leases: the parent still holds them.
 """
 
@@ -21,7 +21,6 @@ from raycons.features.kv.fencing import HeldClaim
 from raycons.features.locks.blocked_loops import note_acquired, note_released, warn_if_blocking_loop
 from raycons.features.locks.callers import ClaimsByCaller, LostEvent, as_present_caller
 from raycons.features.locks.claimants import Claimant  # noqa: F401 - see `forward`
-from raycons.features.locks.direct import acquire_directly, only_claim, release_directly, withdraw
 from raycons.features.locks.handles import (
     EVERYTHING,
     AsyncElection,
@@ -34,6 +33,7 @@ from raycons.runtime.client.blocking import BlockingClient, inherit_docstrings
 from raycons.runtime.client.claims.acquiring import OnLost
 from raycons.runtime.client.claims.claim_handle import ClaimHandle
 from raycons.runtime.client.claims.claim_request import ClaimRequest
+from raycons.runtime.client.claims.direct_claims import DirectClaims
 from raycons.runtime.client.forwarding import forward
 from raycons.runtime.client.interrupts import (
     Acquisition,
@@ -46,9 +46,8 @@ from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.green_threads import per_greenlet, start_thread
 from raycons.util import thread_locks
 
-type Make[M: AsyncLock | AsyncLease] = Callable[
-    [AsyncClient, OnLost], M
-]  # creates the asyncio object
+# Creates the asyncio object.
+type Make[M: AsyncLock | AsyncLease] = Callable[[AsyncClient, OnLost], M]
 
 
 class _EnteredBlocks(threading.local):
@@ -422,3 +421,44 @@ class Lease(_LeaseBacked[AsyncLease]):
         if inner is None:
             raise errors.LeaseEnded("the lease has not begun in this process: use a with statement")
         return inner
+
+
+# --- the fast path: the calling thread acquires and releases, if the cluster agrees at once -------
+# Otherwise the loop makes the usual call, which goes on with what the thread has sent.
+
+
+def acquire_directly(
+    claims: DirectClaims, lock: AsyncLock, holder: ClaimHandle
+) -> ClaimHandle | None:
+    """`holder`, if it is granted; after an exception, the caller must `withdraw` it."""
+
+    def hold() -> ClaimHandle:
+        holder.lost = partial(lock._handle_loss, holder)
+        lock._claims.acquired(holder)
+        return holder
+
+    if lock._claim_session is not claims.claim_session:
+        return None
+    return claims.claim(holder, hold)
+
+
+def only_claim(lock: AsyncLock) -> ClaimHandle | None:
+    """The claim that `release` ends, if there is no other, which another thread could mean."""
+    held = lock._claims.held[:]
+    is_plain = len(held) == 1 and lock._ending is None and not lock._claims.is_own_lost()
+    return held[0] if is_plain else None
+
+
+def release_directly(claims: DirectClaims, lock: AsyncLock, holder: ClaimHandle) -> bool:
+    """Release a claim; after an exception, too, the loop must release it."""
+    if only_claim(lock) is not holder or not claims.release(holder):
+        return False
+    lock._claims.drop_held(holder)
+    return True
+
+
+def withdraw(lock: AsyncLock, holder: ClaimHandle) -> None:
+    """Give up what `acquire_directly` got or may still get; call this on the loop."""
+    if holder.sent_claim is not None:
+        lock._claims.drop_held(holder)
+        lock._claim_session.withdraw(holder)

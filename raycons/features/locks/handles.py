@@ -249,12 +249,7 @@ class AsyncLock(LoopBound):
 
     def _list_claims(self) -> asyncio.Future[Any]:
         answer: asyncio.Future[Any] = self._loop.create_future()
-
-        def tell(result: Any) -> None:
-            if not answer.done():
-                answer.set_result(result)
-
-        self._claim_session.ask(ListClaims(self._wanted.name), tell)
+        self._claim_session.ask(ListClaims(self._wanted.name), partial(acquiring.resolve, answer))
         return answer
 
     async def enter(self, who: object) -> None:

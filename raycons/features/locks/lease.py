@@ -4,6 +4,7 @@
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from types import TracebackType
 from typing import Any, Self
 
@@ -11,6 +12,7 @@ from raycons import errors
 from raycons.errors import BadArgument
 from raycons.features.kv.builder import timeout_seconds
 from raycons.features.kv.fencing import LoopBound, await_outcome
+from raycons.runtime.client.claims.acquiring import resolve
 from raycons.runtime.client.claims.leases import ClientLease, LeaseKeeper
 from raycons.runtime.client.not_picklable import NotPicklable
 from raycons.runtime.client.requests import outcome
@@ -91,12 +93,7 @@ class AsyncLease(NotPicklable, LoopBound):
         timeout = timeout_seconds(timeout)
         lease, self._lease = self._begun(), None
         ended: asyncio.Future[Any] = self._loop.create_future()
-
-        def tell(result: Any) -> None:
-            if not ended.done():
-                ended.set_result(result)
-
-        self._leases.revoke(lease, tell)
+        self._leases.revoke(lease, partial(resolve, ended))
         result = await await_outcome(ended, timeout, "the lease has ended")
         if isinstance(result, Exception):
             raise result

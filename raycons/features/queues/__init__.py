@@ -10,7 +10,6 @@ Writes with `holding=item` are refused once another program has taken the item.
 
     handle     the queue, for asyncio
     blocking   the same for blocking code
-    taking     takes items for blocking code
     direct     the fast path: takes and finishes items on the calling thread
     builder    checks arguments, and builds operations
     items      items, and how they are taken

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from datetime import timedelta  # noqa: F401 - see `forward`
 from functools import partial
 from types import TracebackType
-from typing import Any, Self, overload
+from typing import Any, NamedTuple, Self, overload
 
 from raycons.errors import RayconsError
 from raycons.features.kv.fencing import HeldClaim
@@ -32,29 +32,41 @@ from raycons.features.queues.builder import (
     item_id_of,
 )
 from raycons.features.queues.claims import DECLINED, DONE, ItemClaim, ItemDisposition
-from raycons.features.queues.direct import finish_directly
+from raycons.features.queues.direct import finish_directly, take_directly, withdraw
 from raycons.features.queues.finishing import failure_outcome, finish, is_open, stored_result
 from raycons.features.queues.items import (
+    AsyncItem,
+    AsyncItems,
     ItemSource,
+    decode_values,
     finish_and_take,
     take,
+    without_unreadable,
 )
 from raycons.features.queues.rules import Missed  # noqa: F401
 from raycons.features.queues.sigterm import Aborted, SigtermStop
 from raycons.features.queues.stats import QueueConsumer, QueueStats  # noqa: F401
 from raycons.features.queues.steps import QueueSteps, first_id
-from raycons.features.queues.taking import BlockingSource, acquire_item, acquire_items
 from raycons.features.queues.tickets import BaseTicket
 from raycons.features.queues.worker import QueueWorker
 from raycons.runtime.client.blocking import BlockingClient, inherit_docstrings
 from raycons.runtime.client.claims.acquiring import OnLost
 from raycons.runtime.client.forwarding import forward
-from raycons.runtime.client.interrupts import starts_uninterrupted
+from raycons.runtime.client.interrupts import Acquisition, DirectAcquisition, starts_uninterrupted
 from raycons.runtime.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.green_threads import refuse_green_threads
 from raycons.runtime.serialization.codecs import ValueCodec, plain
+from raycons.util import thread_locks
 from raycons.util.error_groups import ErrorGroup  # noqa: F401 - see `forward`
+
+
+class BlockingSource[V](NamedTuple):
+    """The queue that items are taken from."""
+
+    client: BlockingClient
+    builder: QueueOperationBuilder[V]  # with the codec
+    undecoded: QueueOperationBuilder[Any]
 
 
 @inherit_docstrings(AsyncItem)
@@ -123,7 +135,7 @@ class Item[V](NotPicklable):
             return (await finish_and_take(*given))[0]
 
         claim = source.builder.take(1, waits=False)
-        return acquire_item(self._source, claim, timeout, take_next, Item, item, encoded)
+        return _take_one(self._source, claim, timeout, take_next, item, encoded)
 
     def _encoded(self, result: Any) -> bytes | None:
         return stored_result(self.asynchronous, result, self._source.builder)
@@ -238,10 +250,9 @@ class Items[V](NotPicklable, Sequence[Item[V]]):
         timeout: float | None = None,
     ) -> Items[V]:
         items, given = self._taken, self._encoded(results)
-        return acquire_items(
+        return _take_many(
             self._source,
             lambda _, lost: items.next(given, blocking=blocking, timeout=timeout, on_lost=lost),
-            type(self),
         )
 
     def _encoded(self, results: Iterable[Any] | None) -> list[Any] | None:
@@ -365,7 +376,7 @@ class Queue[V]:
             return (await take(source, 1, blocking, timeout, on_lost, first))[0]
 
         claim = self._undecoded.take(1, waits=blocking and timeout != 0)
-        return acquire_item(self._source, claim, timeout, take_one, Item)
+        return _take_one(self._source, claim, timeout, take_one)
 
     def take_many(
         self, most: int, *, blocking: bool = True, timeout: float | None = None
@@ -374,7 +385,7 @@ class Queue[V]:
             queue = AsyncQueue(client, self._undecoded)
             return await queue.take_many(most, blocking=blocking, timeout=timeout, on_lost=on_lost)
 
-        return acquire_items(self._source, take, Items)
+        return _take_many(self._source, take)
 
     def work(
         self,
@@ -433,3 +444,62 @@ class Queue[V]:
 
     def _wait[T](self, call: Callable[[AsyncQueue[V]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(AsyncQueue(client, self._builder)))
+
+
+# --- taking: the thread decodes the items, and after an interrupt they return ---------------------
+
+
+def _take_many[V](
+    source: BlockingSource[V], take: Callable[..., Coroutine[Any, Any, AsyncItems[V]]]
+) -> Items[V]:
+    """Wait for the items of `take`, which gets the client and `on_lost`."""
+    lost = thread_locks.Event()
+    return _with_face(source, _taking(source, take, lambda _: lost.set()), lost, Items)
+
+
+def _take_one[V](
+    source: BlockingSource[V],
+    claim: ItemClaim,
+    timeout: float | None,
+    take: Callable[..., Coroutine[Any, Any, AsyncItem[V]]],
+    done: AsyncItem[V] | None = None,
+    result: bytes | None = None,
+) -> Item[V]:
+    """The same for one item. The thread first sends `claim`, which `take` gets as `first`."""
+    lost = thread_locks.Event()
+
+    def on_lost(reason: str) -> None:
+        lost.set()
+
+    rest = partial(_taking, source, partial(take, first=claim), on_lost)
+    claims = source.client.direct_claims(timeout)
+    if claims is None:
+        return _with_face(source, rest(), lost, Item)
+    undecoded = ItemSource(claims.client, source.undecoded)
+    attempt = partial(take_directly, claims, undecoded, claim, on_lost, done, result)
+    taking = DirectAcquisition(claims.loop, attempt, rest, partial(withdraw, claims, claim, done))
+    return _with_face(source, taking, lost, Item)
+
+
+def _taking(
+    source: BlockingSource[Any], take: Callable[..., Any], lost: OnLost
+) -> Acquisition[Any]:
+    return source.client.acquisition(lambda client: take(client, lost), lambda got: got.decline())
+
+
+def _with_face[V, T](
+    source: BlockingSource[V],
+    taking: Acquisition[Any] | DirectAcquisition[Any],
+    lost: threading.Event,
+    face: Callable[[BlockingSource[V], Any, threading.Event], T],
+) -> T:
+    try:
+        taken = taking.run()
+        items = taken if isinstance(taken, AsyncItems) else [taken]
+        if unreadable := decode_values(items, source.builder.codec):
+            readable = source.client.run_detachable(lambda _: without_unreadable(items, unreadable))
+            taken = AsyncItems(readable, taken._most)  # a single item has raised
+        return face(source, taken, lost)
+    except BaseException:
+        taking.undo()
+        raise

@@ -52,24 +52,14 @@ def stored_result[V](
     item: AsyncItem[V], result: Any, builder: QueueOperationBuilder[Any]
 ) -> bytes | None:
     """The bytes of a result, with the codec of the values; None if the queue keeps none."""
-    return (
-        None
-        if result is None or not item._claim.item.keeps_result
-        else builder.encode_value(result)
-    )
+    if result is None or not item._claim.item.keeps_result:
+        return None
+    return builder.encode_value(result)
 
 
 def is_open[V](item: AsyncItem[V]) -> bool:
     """Whether its end is not known."""
     return item.in_doubt or not item.finished
-
-
-def finished_elsewhere[V](item: AsyncItem[V]) -> None:
-    """A transaction has ended the item's claim."""
-    item.finished, item._may_resume = True, False
-    if item._is_held:
-        item._is_held = False
-        item._claim_session.forget(item._claim)
 
 
 async def finish[V](

@@ -4,7 +4,6 @@
 
 from collections.abc import Callable, Iterable
 from datetime import timedelta
-from functools import partial
 from typing import Any
 
 from raycons import errors
@@ -255,10 +254,8 @@ class AsyncQueue[V]:
 
         Pass an item's ID as `after` to list only later items.
         """
-        listed = partial(
-            listings.list_items, after=item_id_of(after) if after else 0, timeout=timeout
-        )
-        items = listed(self._client, self._builder.label, only_dead_letters=False)
+        after = item_id_of(after) if after else 0
+        items = listings.list_items(self._client, self._builder.label, timeout, after)
         found = await listings.first_of(items, limit)
         decoded = (listings.decode_queued_item(item, self._builder.codec) for item in found)
         return await in_calling_thread(list, decoded)

@@ -317,24 +317,13 @@ class AsyncItems[V](NotPicklable, Sequence[AsyncItem[V]]):
         await exit_block(self._items, error)
 
 
-type Unreadables[V] = dict[
-    AsyncItem[V], tuple[Exception, ItemDisposition]
-]  # and how each one returns
+# With the codec's error, and how each one returns.
+type Unreadables[V] = dict[AsyncItem[V], tuple[Exception, ItemDisposition]]
 
 
 def is_suspect[V](item: AsyncItem[V]) -> bool:
     """Whether its workers have died so often that it has to run alone; see `TakeShared`."""
     return item._claim.item.is_suspect
-
-
-def is_from[V](item: object, builder: QueueOperationBuilder[V]) -> bool:
-    """Whether this is an item of the builder's queue."""
-    return isinstance(item, AsyncItem) and item._source.builder.label == builder.label
-
-
-def cluster_of[V](item: AsyncItem[V]) -> str:
-    """The uuid of the cluster that an item is from, if it is known."""
-    return item._source.builder.cluster
 
 
 # --- taking ---------------------------------------------------------------------------------------
@@ -351,28 +340,16 @@ async def take[V](
     """Take 1 to `most` items; see `AsyncQueue.take_many`. A thread may have sent `first`."""
     timeout, most = checked_timeout(timeout), checked_count("most", most)
     claim_session, builder = source.client.coordinator.claim_session, source.builder
-    claims = await _claim(claim_session, builder, most, blocking, timeout, first)
+    first = first or builder.take(most, waits=blocking and timeout != 0)
+    if not await acquiring.acquire(claim_session, first, builder.name, timeout):
+        raise errors.QueueEmpty(f"queue {builder.name!r} has no free item")
+    claims, first.beside = [first, *first.beside], ()
     held = filter(claim_session.is_held, claims)
     items = [AsyncItem(source, claim_session, claim, on_lost) for claim in held]
     if not items:
         raise lost_error(builder.name, "its lease ended when it was granted")
     unreadable = decode_values(items, builder.codec)
     return await without_unreadable(items, unreadable) if unreadable else items
-
-
-async def _claim[V](
-    claim_session: ClaimSession,
-    builder: QueueOperationBuilder[V],
-    most: int,
-    blocking: bool,
-    timeout: float | None,
-    first: ItemClaim | None = None,
-) -> list[ItemClaim]:
-    first = first or builder.take(most, waits=blocking and timeout != 0)
-    if not await acquiring.acquire(claim_session, first, builder.name, timeout):
-        raise errors.QueueEmpty(f"queue {builder.name!r} has no free item")
-    claims, first.beside = [first, *first.beside], ()
-    return claims
 
 
 def decode_values[V](items: Sequence[AsyncItem[V]], codec: ValueCodec[V]) -> Unreadables[V]:

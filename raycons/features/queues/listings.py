@@ -111,10 +111,10 @@ async def lengths(
 async def list_items(
     client: AsyncClient,
     label: bytes,
-    *,
-    only_dead_letters: bool,
-    timeout: float | None,
+    timeout: float | None = None,
     after: int = 0,
+    *,
+    only_dead_letters: bool = False,
     with_values: bool = True,
 ) -> AsyncGenerator[ItemRow]:
     """The items of a queue in the order in which they were put, read a part at a time."""
@@ -141,7 +141,7 @@ async def list_failed(
     """The failed items, or those whose error is in a group."""
     id = checked_group(group)
     items = list_items(
-        client, label, only_dead_letters=True, timeout=timeout, after=after, with_values=with_values
+        client, label, timeout, after, only_dead_letters=True, with_values=with_values
     )
     async with aclosing(items):
         async for item in items:
@@ -202,11 +202,7 @@ def decode_failed_item[V](item: ItemRow, codec: ValueCodec[V]) -> FailedItem[V]:
 
 def decode_queued_item[V](item: ItemRow, codec: ValueCodec[V]) -> Queued[V]:
     """An item in readable form."""
-    state, value, key = (
-        item.stage.label,
-        codec.decode(item.value),
-        decode_name(item.key) or None,
-    )
+    state, value, key = item.stage.label, codec.decode(item.value), decode_name(item.key) or None
     return Queued(item.item_id, state, value, item.priority, key, item.deliveries, item.error)
 
 

@@ -151,9 +151,7 @@ class _Handler:
         is_of_ray_worker = getattr(former, "__qualname__", "").startswith("Worker.main_loop")
         self._calls_former = has_sigterm_handler() or is_of_ray_worker
         self._installed, self._former, self._count = handler, former, 0
-        vars(handler)["replaced_handler"] = (
-            former  # for forked children: see `raycons.runtime.forks`
-        )
+        vars(handler)["replaced_handler"] = former  # for forked children: see `runtime.forks`
         signal.signal(signal.SIGTERM, handler)
 
     def _uninstall(self) -> None:

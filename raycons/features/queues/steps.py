@@ -10,10 +10,9 @@ from raycons.features.queues.builder import HasItemId, QueueOperationBuilder, it
 from raycons.features.queues.finishing import (
     begin_finish,
     failure_outcome,
-    finished_elsewhere,
     stored_result,
 )
-from raycons.features.queues.items import AsyncItem, cluster_of, is_from
+from raycons.features.queues.items import AsyncItem
 from raycons.runtime.state_machines.kv.queues.messages import (
     Disposition,
     Enqueued,
@@ -54,7 +53,7 @@ class QueueSteps[V]:
         nothing.
         """
         taken: Any = getattr(item, "asynchronous", item)
-        if not is_from(taken, self._builder):
+        if not isinstance(taken, AsyncItem) or taken._source.builder.label != self._builder.label:
             raise BadArgument(f"{brief(item)} was not taken from queue {self._builder.name!r}")
         return _FinishStep(taken, stored_result(taken, result, self._builder))
 
@@ -69,7 +68,7 @@ class _FinishStep(QueueTxnStep):
 
     def __init__(self, item: AsyncItem[Any], result: bytes | None) -> None:
         self._item, self._result = item, result
-        super().__init__(self._finish(0, 0), cluster_of(item), lambda finished: None)
+        super().__init__(self._finish(0, 0), item._source.builder.cluster, lambda finished: None)
 
     def _finish(self, lease: int, number: int) -> FinishItems:
         return FinishItems(lease, (number,), Disposition.DONE, (self._result,))
@@ -80,7 +79,11 @@ class _FinishStep(QueueTxnStep):
         return self._finish(*self._item.claim.id)
 
     def on_applied(self) -> None:
-        finished_elsewhere(self._item)
+        item = self._item  # the transaction has ended its claim
+        item.finished, item._may_resume = True, False
+        if item._is_held:
+            item._is_held = False
+            item._claim_session.forget(item._claim)
 
     def on_unknown_outcome(self) -> None:
         # The end of a `with` block must not remove the item without the keys' changes.

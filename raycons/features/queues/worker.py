@@ -416,16 +416,12 @@ class WorkerSlot[V]:
         worker, unreadable = self._worker, 0
         if worker.has_decoded:
             return False
-        items = listings.list_items(
-            client, worker.builder.label, only_dead_letters=False, timeout=None
-        )
+        own_id = self.batches[-1][0].id
+        items = listings.list_items(client, worker.builder.label)
         with suppress(errors.NotApplied):
             async with aclosing(items):
                 async for item in items:
-                    if (
-                        item.item_id == self.batches[-1][0].id
-                        or item.stage is ItemState.DEAD_LETTER
-                    ):
+                    if item.item_id == own_id or item.stage is ItemState.DEAD_LETTER:
                         continue
                     with suppress(Exception):
                         await in_calling_thread(worker.builder.codec.decode, item.value)

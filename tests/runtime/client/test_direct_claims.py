@@ -16,7 +16,7 @@ import pytest
 from raycons import errors
 from raycons.features.locks.blocking import Lock
 from raycons.features.locks.handles import lock_claim_request
-from raycons.features.queues import taking
+from raycons.features.queues import blocking as blocking_queues
 from raycons.features.queues.blocking import Queue
 from raycons.features.queues.builder import QueueOperationBuilder
 from raycons.runtime.client import direct
@@ -193,7 +193,7 @@ def test_an_interrupted_take_costs_no_attempt(
         raise KeyboardInterrupt
 
     stage.queue.put(b"")
-    monkeypatch.setattr(taking, "decode_values", interrupt)
+    monkeypatch.setattr(blocking_queues, "decode_values", interrupt)
     with stage.commands() as sent, pytest.raises(KeyboardInterrupt):
         stage.queue.take()
     eventually(lambda: not stage.held())

@@ -28,7 +28,7 @@ async def acquire(
     this returns: see `ClaimSession.is_held`.
     """
     granted: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-    holder.granted = partial(_resolve, granted)
+    holder.granted = partial(resolve, granted)
     limit_s = timeout if holder.waits else timeout or REPLY_TIMEOUT_S
     left_s = None if limit_s is None else limit_s - holder.waited_s()
     claim_session.claim(holder)
@@ -55,7 +55,7 @@ async def acquire(
 async def resume(claim_session: ClaimSession, lost: ClaimHandle) -> bool:
     """Claim again what was lost with its lease; False if another program has had it since."""
     resumed: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-    claim_session.resume(lost, partial(_resolve, resumed))
+    claim_session.resume(lost, partial(resolve, resumed))
     try:
         async with asyncio.timeout(REPLY_TIMEOUT_S):
             return await resumed
@@ -75,12 +75,13 @@ async def release(claim_session: ClaimSession, holder: ClaimHandle) -> bool | er
     while True:
         released: asyncio.Future[bool | errors.OutcomeUnknown]
         released = asyncio.get_running_loop().create_future()
-        claim_session.release(holder, partial(_resolve, released))
+        claim_session.release(holder, partial(resolve, released))
         held = await released
         if held or not await resume(claim_session, holder):
             return held
 
 
-def _resolve(future: asyncio.Future[Any], result: Any) -> None:
+def resolve(future: asyncio.Future[Any], result: Any) -> None:
+    """Set the result, unless nobody waits for it any more."""
     if not future.done():
         future.set_result(result)
