@@ -40,12 +40,9 @@ async def restore_file(
     """
     import ray
 
-    reader = BackupReader(file)
-    try:
+    with contextlib.closing(BackupReader(file)) as reader:
         header, size_bytes = reader.header, reader.size_bytes
         await asyncio.to_thread(reader.check)
-    finally:
-        reader.close()
     settings = settings_for_restore(decode_settings(header.settings.encode()), chosen)
     base = LogBase(header.index + SKIPPED_INDEXES, header.term, header.time_us)
     is_older = settings.state_machine and header.version < STAMPED_FORMAT
@@ -53,16 +50,11 @@ async def restore_file(
 
     async def load() -> Connection:
         source = await asyncio.to_thread(_start_local_source, file, name)
-        beginning = asyncio.ensure_future(
-            lifecycle.restore(
-                name,
-                settings,
-                InitialState(source, base, has_older_object=is_older),
-                supervisor_class,
-                timeout_s=timeout_s,
-                machines=machines,
-            )
+        state = InitialState(source, base, has_older_object=is_older)
+        restoring = lifecycle.restore(
+            name, settings, state, supervisor_class, timeout_s=timeout_s, machines=machines
         )
+        beginning = asyncio.ensure_future(restoring)
         try:
             return await _with_progress(beginning, source, size_bytes, progress)
         finally:

@@ -3,8 +3,7 @@
 handles             `@raycons.durable`, and the handle of an actor
 classes             checks that a class can be durable
 edits               refuses a class that was edited without a new version
-finding             finds or starts the Ray actor
-listing             lists, restarts and deletes durable actors
+listing             lists, finds, restarts and deletes durable actors
 host                the Ray actor
 start               loads the state, or creates the object
 runner              runs calls, with three threads

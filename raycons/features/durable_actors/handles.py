@@ -38,8 +38,8 @@ from raycons.features.durable_actors.classes import (
     naming_attribute,
 )
 from raycons.features.durable_actors.edits import check_unedited
-from raycons.features.durable_actors.finding import find_host, running_host
 from raycons.features.durable_actors.host import CONCURRENCY, CallHeader, Host, encode_header
+from raycons.features.durable_actors.listing import find_host, running_host
 from raycons.features.durable_actors.storage import class_label
 from raycons.features.jobs.maps.running.withholding import guarded, revealed
 from raycons.runtime.client.background import background
@@ -457,12 +457,7 @@ def durable(kind: Any = None, /, *, version: int = 0, **options: Any) -> Any:
         options: see `DurableClass.options`.
     """
     if kind is None:
-        return lambda decorated: durable_class(decorated, version, options)
-    return durable_class(kind, version, options)
-
-
-def durable_class(kind: Any, version: int, options: dict[str, Any]) -> DurableClass[Any]:
-    """Check the class, and wrap it."""
+        return lambda decorated: durable(decorated, version=version, **options)
     check_class(kind)
     number = whole_number(version)
     if number is None or number < 0:

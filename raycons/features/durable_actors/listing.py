@@ -1,22 +1,30 @@
-"""Lists, restarts and deletes durable actors."""
+"""Lists, finds, restarts and deletes durable actors."""
 
+import contextlib
 import time
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
 from raycons.errors import Unavailable
 from raycons.features.api.blocking import Cluster, connect
 from raycons.features.api.handle import AsyncCluster
-from raycons.features.autostart import kill_program, program_key, running_programs
-from raycons.features.durable_actors.finding import find_host, running_host
+from raycons.features.autostart import (
+    NAMESPACE,
+    kill_program,
+    load_starter,
+    program_key,
+    ray_name,
+    running_programs,
+)
 from raycons.features.durable_actors.storage import (
     ActorMetadata,
     actor_prefix,
     list_metadata,
     metadata_page,
 )
+from raycons.runtime.cluster.ray_connection.connecting import join_ray
 from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.member.ray_support.lookup import call_in_thread
 
@@ -131,3 +139,32 @@ def delete(cluster: Cluster, name: str) -> bool:
     txn = kv.txn().then(kv.op.delete(program_key(name)))
     deleted = txn.then(kv.op.delete_range(prefix=actor_prefix(name))).commit().results[1]
     return bool(deleted)
+
+
+def running_host(cluster: str, name: str, oldest: int = 0) -> Any:
+    """The Ray actor with the newest version of a durable actor, or None if none runs."""
+    import ray
+
+    for version in sorted(running_programs(cluster).get(name, ()), reverse=True):
+        if version >= oldest:
+            with contextlib.suppress(ValueError):  # it has ended
+                return ray.get_actor(ray_name(cluster, name, version), namespace=NAMESPACE)
+    return None
+
+
+def find_host(cluster: str, name: str, oldest: int = 0) -> Any:
+    """The Ray actor of a durable actor, which is started if it does not run.
+
+    Returns None if the actor does not exist, or only in a version before `oldest`.
+    """
+    join_ray(cluster)
+    running = running_host(cluster, name, oldest)
+    if running is not None:
+        return running
+    with connect(cluster) as handle:
+        function = handle.kv().get(program_key(name))
+    if function is None:
+        return None
+    start: Any = load_starter(cluster, function)  # a method of the durable class
+    version, _ = start.__self__.__durable__
+    return start()._host if version >= oldest else None

@@ -28,9 +28,7 @@ class CallSequencer[C]:
     def __init__(self, *, restarted: bool = False) -> None:
         self._restarted = restarted
         self._last: OrderedDict[str, int] = OrderedDict()  # the last call of each caller that ran
-        self._held: dict[
-            str, dict[int, _EarlyCall[C]]
-        ] = {}  # by the number of the call that each waits for
+        self._held: dict[str, dict[int, _EarlyCall[C]]] = {}  # by the number that each waits for
         self._newest: dict[str, int] = {}  # the newest call of each caller in `_held`
         self._gaps: dict[str, bool] = {}  # the results of `has_gaps` since the last change
 
@@ -52,9 +50,7 @@ class CallSequencer[C]:
         last = self._last.get(id.caller)
         if previous > (last or 0):
             held = self._held.setdefault(id.caller, {})
-            held.setdefault(
-                previous, _EarlyCall(id.number, call)
-            )  # a repeated call changes nothing
+            held.setdefault(previous, _EarlyCall(id.number, call))  # a retry changes nothing
             self._newest[id.caller] = max(id.number, self._newest.get(id.caller, 0))
             return [], UNKNOWN_CALLER_S if last is None and self._restarted else MISSING_S
         return [call, *self._successors(id.caller, id.number)], 0.0

@@ -7,8 +7,8 @@ import shlex
 import socket
 import time
 import warnings
-from collections.abc import Callable, Mapping
-from typing import Any, Protocol
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
 
 import msgspec
 
@@ -46,11 +46,8 @@ class StartPlan(msgspec.Struct, frozen=True):
     revival: bytes  # a pickled function that starts this actor; see `raycons.features.autostart`
 
 
-class RunOnMethodThread(Protocol):
-    """Runs the user's code in the thread that later runs the methods."""
-
-    async def __call__(self, code: Callable[[], WriteBatch], /) -> WriteBatch:
-        """Run this code."""
+# Runs the user's code in the thread that later runs the methods.
+RunOnMethodThread = Callable[[Callable[[], WriteBatch]], Awaitable[WriteBatch]]
 
 
 async def start_actor(
@@ -122,9 +119,7 @@ def _check_class(stored: str, file: str, plan: StartPlan) -> None:
 
 def _next_metadata(old: ActorMetadata | None, plan: StartPlan) -> ActorMetadata:
     """The head of this incarnation. Raises BadArgument if the stored version is newer."""
-    kind = (
-        class_label(plan.kind) if old is None else old.kind
-    )  # a host with an older release compares it
+    kind = class_label(plan.kind) if old is None else old.kind  # an older release compares it
     if old is not None and old.version > plan.version:
         raise BadArgument(
             f"durable actor {plan.name!r} was stored by version {old.version} of {kind}, but this "

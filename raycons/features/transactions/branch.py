@@ -200,10 +200,8 @@ class PostgresBranch(Postgres):
         if self._may_be_prepared and self._place.timeline:
             question, answer, event = TIMELINE, self._place.timeline, "failed over"
         try:
-            ((status,),) = await self._run_on_own_connection(
-                f"SELECT pg_xact_status('{self._xid}')"
-            )
-            ((now,),) = await self._run_on_own_connection(question)
+            ((status,),) = await self._reach.query(f"SELECT pg_xact_status('{self._xid}')")
+            ((now,),) = await self._reach.query(question)
         except psycopg.errors.InvalidParameterValue:
             return "aborted"  # a server that has crashed does not know the number any more
         except psycopg.Error as error:

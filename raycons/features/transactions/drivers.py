@@ -11,9 +11,8 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import psycopg
-from psycopg import pq
 
-from raycons.features.transactions.libpq import as_connection_lost, execute
+from raycons.features.transactions.libpq import Row, as_connection_lost, execute, row_of
 from raycons.runtime.green_threads import Executor
 
 
@@ -21,7 +20,7 @@ class CommandResult(NamedTuple):
     """What a database answered to a command."""
 
     tag: str  # such as "SELECT 1"
-    row: tuple[str | None, ...]  # the first one, as text
+    row: Row  # the first one
 
 
 def is_blocking(connection: Any) -> bool:
@@ -39,15 +38,9 @@ async def run(connection: Any, *commands: str) -> list[CommandResult]:
         return await _run_in_thread(connection, commands)
     results = await execute(connection.pgconn, "; ".join(commands).encode())
     return [
-        CommandResult((each.command_status or b"").decode(), _first_row(each)) for each in results
+        CommandResult((it.command_status or b"").decode(), row_of(it, 0) if it.ntuples else ())
+        for it in results
     ]
-
-
-def _first_row(result: pq.abc.PGresult) -> tuple[str | None, ...]:
-    values = [result.get_value(0, column) for column in range(result.nfields) if result.ntuples]
-    return tuple(
-        None if value is None else value.decode(errors="surrogateescape") for value in values
-    )
 
 
 def _is_psycopg2(connection: Any) -> bool:

@@ -5,13 +5,16 @@ prepare at the same time, even in blocking code, without a thread for each.
 """
 
 import asyncio
-from functools import partial
 
 import psycopg
 from psycopg import pq
 
+from raycons.runtime.client.claims.acquiring import resolve
+
 OK = frozenset({pq.ExecStatus.COMMAND_OK, pq.ExecStatus.TUPLES_OK})
 LOST = ("08", "57P")  # SQLSTATEs of lost connections, and of servers that stop or start
+
+Row = tuple[str | None, ...]  # as text
 
 
 class ConnectionLost(Exception):
@@ -43,6 +46,12 @@ async def execute(pgconn: pq.abc.PGconn, commands: bytes) -> list[pq.abc.PGresul
     raise as_connection_lost(refused) or refused
 
 
+def row_of(result: pq.abc.PGresult, number: int) -> Row:
+    """A row of the result; bytes that are not UTF-8 become surrogates."""
+    values = (result.get_value(number, column) for column in range(result.nfields))
+    return tuple(None if each is None else each.decode(errors="surrogateescape") for each in values)
+
+
 def as_connection_lost(error: psycopg.Error) -> ConnectionLost | None:
     """The loss of the connection, if that is what the error says."""
     if error.sqlstate is None or error.sqlstate.startswith(LOST):
@@ -61,17 +70,12 @@ async def _wait_for_socket(socket: int, *, writing: bool = False) -> None:
     """Wait until the socket has something to read, or room to write."""
     loop = asyncio.get_running_loop()
     ready = loop.create_future()
-    loop.add_reader(socket, partial(_wake, ready))
+    loop.add_reader(socket, resolve, ready, None)
     if writing:
-        loop.add_writer(socket, partial(_wake, ready))
+        loop.add_writer(socket, resolve, ready, None)
     try:
         await ready
     finally:
         loop.remove_reader(socket)
         if writing:
             loop.remove_writer(socket)
-
-
-def _wake(ready: asyncio.Future[None]) -> None:
-    if not ready.done():
-        ready.set_result(None)

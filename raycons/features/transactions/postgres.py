@@ -14,7 +14,7 @@ import psycopg
 from raycons.consensus.commitment.recovery import Prepared
 from raycons.features.transactions.conninfo import database_address, without_new_options
 from raycons.features.transactions.participants import Away, Participant
-from raycons.features.transactions.recovery_connection import RecoveryConnection, Row
+from raycons.features.transactions.recovery_connection import RecoveryConnection
 
 # Only the role that prepared a transaction may finish it; "" is the role of this connection.
 # Programs that share a login may choose different roles, and the login can switch to each of them.
@@ -78,26 +78,20 @@ class Postgres(Participant):
         if name not in self._roles:
             await self._list()
         role = self._roles.get(name)
-        if role:
-            await self._run_on_own_connection(f"SET ROLE {role}")
-        if role is not None:
-            await self._run_on_own_connection(command)
-        if role:
-            await self._run_on_own_connection("RESET ROLE")
-        return role is not None
+        if role is None:
+            return False
+        for each in (f"SET ROLE {role}", command, "RESET ROLE") if role else (command,):
+            await self._reach.query(each)
+        return True
 
     async def prepared(self) -> Sequence[Prepared]:
         async with self._using:
             return await self._list()
 
     async def _list(self) -> Sequence[Prepared]:
-        rows = await self._run_on_own_connection(LIST)
+        rows = await self._reach.query(LIST)
         self._roles = {str(name): str(role) for name, _, role in rows}
         return [Prepared(str(name), float(age_s or 0)) for name, age_s, _ in rows]
-
-    async def _run_on_own_connection(self, command: str) -> list[Row]:
-        """Run a command over a connection of this object's own."""
-        return await self._reach.query(command)
 
     async def close(self) -> None:
         self._reach.close()

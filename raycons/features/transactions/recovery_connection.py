@@ -13,10 +13,9 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 import psycopg
-from psycopg import pq
 from psycopg.conninfo import conninfo_attempts_async, conninfo_to_dict, make_conninfo
 
-from raycons.features.transactions.libpq import as_connection_lost, execute
+from raycons.features.transactions.libpq import Row, as_connection_lost, execute, row_of
 from raycons.features.transactions.participants import Away
 from raycons.features.transactions.passwords import fetch_password
 
@@ -34,8 +33,6 @@ DATABASE_ID = """
     SELECT system_identifier || '/' || oid
     FROM pg_control_system(), pg_database WHERE datname = current_database()
 """
-
-Row = tuple[str | None, ...]
 
 
 class RecoveryConnection:
@@ -138,13 +135,4 @@ async def database_id(connection: psycopg.AsyncConnection[Any]) -> str:
 
 async def _rows(connection: psycopg.AsyncConnection[Any], command: str) -> list[Row]:
     *_, result = await execute(connection.pgconn, command.encode(errors="surrogateescape"))
-    if result.status != pq.ExecStatus.TUPLES_OK:
-        return []
-    return [
-        tuple(_text(result.get_value(row, column)) for column in range(result.nfields))
-        for row in range(result.ntuples)
-    ]
-
-
-def _text(value: bytes | None) -> str | None:
-    return None if value is None else value.decode(errors="surrogateescape")
+    return [row_of(result, number) for number in range(result.ntuples)]

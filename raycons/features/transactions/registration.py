@@ -101,10 +101,8 @@ class CoordinatorRegistration:
     async def _register_new_id(self) -> AsyncLease:
         """Have the cluster list this process under a new id, for as long as the lease lasts."""
         # The cluster accepts no decision about earlier ones: begin later, even by a slow clock.
-        self._id, self._last = (
-            secrets.token_hex(COORDINATOR_BYTES),
-            await self.records.last_deleted(),
-        )
+        self._last = await self.records.last_deleted()
+        self._id = secrets.token_hex(COORDINATOR_BYTES)
         self._remembered_at = -math.inf
         lease = AsyncLease(self._client.coordinator.leases, TTL_S, None)
         await lease.begin()

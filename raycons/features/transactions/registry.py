@@ -111,20 +111,15 @@ class DatabaseRegistry:
         timeout_s: float,
     ) -> tuple[bool, str]:
         """Whether the participant should replace the stored one; and why neither works, or ""."""
+        ask = partial(_ask_resolver, reaches, timeout_s)
         lockout = self.lockouts.reasons.get(participant.address, "")
         if pickled != stored.pickled and participant.precedence >= stored.precedence:
-            reason = await _ask_resolver(reaches(pickled), timeout_s)
+            reason = await ask(pickled)
             return not reason, (reason or "") if lockout else ""
         if not lockout:
             return False, ""
-        reason = await _ask_resolver(
-            reaches(stored.pickled), timeout_s
-        )  # the database may have been down
-        if (
-            reason
-            and pickled != stored.pickled
-            and await _ask_resolver(reaches(pickled), timeout_s) == ""
-        ):
+        reason = await ask(stored.pickled)  # the database may have been down
+        if reason and pickled != stored.pickled and await ask(pickled) == "":
             return True, ""
         return False, lockout if reason is None else reason
 
@@ -138,11 +133,11 @@ async def _check(address: str, answer: Awaitable[str | None]) -> None:
         )
 
 
-async def _ask_resolver(answer: Awaitable[str | None], timeout_s: float) -> str | None:
+async def _ask_resolver(reaches: ReachabilityCheck, timeout_s: float, pickled: bytes) -> str | None:
     """The resolver's answer; None if there is none in time."""
     try:
         async with asyncio.timeout(timeout_s) as limit:
-            return await answer
+            return await reaches(pickled)
     except Unavailable:
         return None
     except TimeoutError:

@@ -314,7 +314,7 @@ async def check_resolver_access(cluster: str, pickled: bytes) -> str | None:
         )
         async with asyncio.timeout(START_S):
             reach = resolver.reach.options(max_task_retries=RETRIES)
-            return str(await _await_result(reach.remote(pickled)))
+            return str(await reach.remote(pickled))
     except (ValueError, TimeoutError, ray.exceptions.RayError) as error:
         make = Unavailable.timed_out if isinstance(error, TimeoutError) else Unavailable
         raise make(f"the resolver of cluster {cluster!r} is not responding: {error!r}") from error
@@ -332,7 +332,3 @@ async def _join_living_ray(cluster: str) -> bool:
     except ClusterError:
         return False
     return not is_node_gone()  # only the user can leave a Ray that the user has joined
-
-
-async def _await_result(reference: Any) -> Any:
-    return await reference

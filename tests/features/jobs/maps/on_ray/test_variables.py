@@ -15,7 +15,7 @@ from ray.experimental.internal_kv import _internal_kv_del
 import raycons
 from raycons.features.api.blocking import Cluster
 from raycons.features.autostart import kill_program, running_programs
-from raycons.features.durable_actors.finding import find_host
+from raycons.features.durable_actors.listing import find_host
 from raycons.features.jobs.maps import arguments
 from raycons.features.jobs.maps.running import ray_options, variables
 from raycons.features.jobs.maps.running.withholding import guarded, revealed
