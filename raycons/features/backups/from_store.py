@@ -10,6 +10,7 @@ Opening a store changes it, and this may be the last one. So only a copy is open
 import tempfile
 import time
 import warnings
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
@@ -29,6 +30,7 @@ from raycons.runtime.member.protocol import GROUP
 from raycons.runtime.member.replay import Replay, in_pieces
 from raycons.runtime.member.spec import without_run
 from raycons.runtime.member.storage.layout import LogBase, read_identity, restore, restore_slots
+from raycons.runtime.member.storage.state_view import Record
 from raycons.runtime.state_machines.contract import VERSION, Table
 from raycons.runtime.state_machines.restored import MAX_LAG, with_higher_revision
 from raycons.runtime.store import directory
@@ -142,10 +144,7 @@ def _write(
     )
     writer.begin(header)
     done_bytes = 0
-    records = (
-        (Table.CURRENT, key, with_higher_revision(key, it)) for _, key, it in replay.current()
-    )
-    for piece, _ in in_pieces(records):
+    for piece, _ in in_pieces(_records(replay)):
         writer.add(piece)
         done_bytes += len(piece)
         if progress is not None:
@@ -219,3 +218,8 @@ def _read_tail(store: Store, protocol: str) -> StoredTail:
         entries.append(proposal.entry)
     applied = LogBase(header.index, header.term, header.time_us)
     return StoredTail(header.generation, applied, entries)
+
+
+def _records(replay: Replay) -> Iterator[Record]:
+    for _, key, value in replay.current():
+        yield Table.CURRENT, key, with_higher_revision(key, value)

@@ -41,8 +41,7 @@ class RangePager:
     def _as_page_of_rest(self, page: RangeDone) -> RangeDone:
         """A page that ends at the internal keys is a part, which has passed them."""
         assert self._rest is not None
-        has_more = page.more or isinstance(page, RangePart)
-        if not self.skips_internal or has_more or len(self._spans()) == 1:
+        if not self.skips_internal or page.more or _is_part(page) or len(self._spans()) == 1:
             return page
         reached = INTERNAL if self._rest.descending else AFTER_INTERNAL
         return RangePart(page.revision, page.pairs, page.count, False, reached)
@@ -74,15 +73,17 @@ class LimitedRangePager(RangePager):
         if not limit:
             return
         left = limit - len(self.pairs)
-        if len(page.pairs) > room or not (
-            left or self._rest is None or isinstance(page, RangePart)
-        ):
+        if len(page.pairs) > room or not (left or self._rest is None or _is_part(page)):
             self._rest = None
             others = _after_key(query, self.pairs[-1].key, page.revision)
             self.uncounted = msgspec.structs.replace(others, limit=0, count_only=True)
         elif self._rest is not None:
             # After the last entry, the next one shows whether the limit leaves any out.
             self._rest = msgspec.structs.replace(self._rest, limit=left or 1)
+
+
+def _is_part(page: RangeDone) -> bool:
+    return isinstance(page, RangePart)
 
 
 def _after_page(query: Range, page: RangeDone) -> Range | None:

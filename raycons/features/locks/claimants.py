@@ -36,5 +36,14 @@ def _claimant(claim: Told, time_us: int) -> Claimant:
     kind, _, name = decode_name(claim.name).partition("/")
     owner = owner_of(claim.owner)
     seconds = max(0, time_us - claim.since_us) / 1e6
-    program = owner.host, owner.pid, owner.program
-    return Claimant(kind, name, claim.token, seconds, *program, claim.units, claim.capacity)
+    return Claimant(
+        kind,
+        name,
+        claim.token,
+        seconds,
+        owner.host,
+        owner.pid,
+        owner.program,
+        claim.units,
+        claim.capacity,
+    )
