@@ -22,9 +22,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import Conflict
-from raycons.features.api.arguments import (
-    check_start,
-)
+from raycons.features.api.arguments import check_start
 from raycons.features.api.handle import AsyncCluster, connect_cluster
 from raycons.features.api.lifecycle import (
     prepare_restore,

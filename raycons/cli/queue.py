@@ -13,7 +13,6 @@ from rich.table import Column, Table
 from raycons.cli.keyvalue import value_bytes
 from raycons.cli.output import (
     Format,
-    Text,
     emit,
     format_option,
     group_table,
@@ -175,7 +174,7 @@ def command(
             emit(items, form, lambda: _items_table(items))
         else:
             report, words = _change(cluster.queue(queue_name, "bytes"), action, given, options)
-            emit({"name": queue_name, **report}, form, lambda: Text(words))
+            emit({"name": queue_name, **report}, form, words)
             return 1 if any(outcome is False for outcome in report.values()) else 0
     return 0
 
@@ -220,14 +219,11 @@ def _change(
         return {"unscheduled": existed}, words
     if action == "--pause":
         return {"paused": True}, "paused" if queue.pause() else "it was already paused"
-    if action == "--resume" and not given["resume"]:
-        paused = queue.resume()
-        return {"resumed": paused}, "resumed" if paused else f"queue {queue.name!r} is not paused"
     if action == "--resume":
-        schedule = given["resume"]
+        schedule = given["resume"] or None
         paused = queue.resume(schedule)
-        words = "resumed" if paused else f"queue {queue.name!r} has no paused schedule {schedule!r}"
-        return {"resumed": paused}, words
+        problem = f"has no paused schedule {schedule!r}" if schedule else "is not paused"
+        return {"resumed": paused}, "resumed" if paused else f"queue {queue.name!r} {problem}"
     verb, settle = ("retried", queue.retry) if action == "--retry" else ("discarded", queue.discard)
     number = settle(given["ids"] or None, group=given["group"])
     return {verb: number}, f"{verb} {number:,} items"

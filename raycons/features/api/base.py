@@ -1,8 +1,6 @@
 """What all parts of an `AsyncCluster` share: its cluster, its client, and whether it is open."""
 
-from raycons.errors import (
-    Closed,
-)
+from raycons.errors import Closed
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.member_actors import ClusterSpec
 from raycons.runtime.forks import refuse_fork

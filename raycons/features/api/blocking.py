@@ -14,9 +14,7 @@ from typing import Any, Literal, Self, overload
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import Closed
-from raycons.features.api.arguments import (
-    check_start,
-)
+from raycons.features.api.arguments import check_start
 from raycons.features.api.blocking_features import Coordination
 from raycons.features.api.file_batches import FileBatches
 from raycons.features.api.handle import AsyncCluster, connect_cluster, open_handles

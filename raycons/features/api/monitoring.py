@@ -4,10 +4,7 @@
 
 import asyncio
 
-from raycons.errors import (
-    RayconsError,
-    Unavailable,
-)
+from raycons.errors import RayconsError, Unavailable
 from raycons.features.api.base import AsyncHandleBase
 from raycons.features.api.members import find_supervisor
 from raycons.features.etcd.hosting.gateway_config import gateway_urls

@@ -83,11 +83,9 @@ class UnpickledCluster(AsyncCluster):
 
     @property
     def client_settings(self) -> ClientSettings:
-        """See AsyncCluster."""
         return self._cluster_ref.settings
 
     def cluster_ref(self) -> ClusterReference:
-        """See AsyncCluster."""
         steps = (*self.outer_steps, *running_steps())
         return self._cluster_ref._replace(mark=self._position(), steps=steps)
 
@@ -98,17 +96,14 @@ class UnpickledCluster(AsyncCluster):
         return SessionPosition(*map(max, zip(*marks, strict=True)))
 
     def kv(self, codec: Any = "bytes", *, strict: bool = True) -> AsyncKv[Any]:
-        """See AsyncCluster."""
         self.check_open()
         return UnpickledKv(self, codec_named(codec) if strict else TolerantCodec(codec))
 
     def queue(self, name: str, codec: Any = "cloudpickle", **options: Any) -> AsyncQueue[Any]:
-        """See AsyncCluster."""
         self.check_open()
         return UnpickledQueue(self, name, codec_named(codec), options)
 
     def election(self, name: str, *, on_lost: OnLost | None = None) -> AsyncElection:
-        """See AsyncCluster."""
         if _has_own_loop():
             return super().election(name, on_lost=on_lost)
         return self._any_loop_lock(name, lock_claim_request("election", name, 1, 1, None), on_lost)

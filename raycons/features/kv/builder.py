@@ -76,7 +76,7 @@ def check_whole_number(name: str, value: Any, least: int = 0) -> int:
 
 @dataclass(frozen=True)
 class OperationBuilder[V]:
-    """Builds the operations of one handle, with its codec."""
+    """Checks the arguments of one handle, and builds its operations and queries with its codec."""
 
     codec: ValueCodec[V]
     settings: ClientSettings
@@ -120,12 +120,10 @@ class OperationBuilder[V]:
         return self.value(value)
 
     def put(self, key: Key, value: V) -> commands.Put:
-        """Check the arguments, and build the operation."""
         name = self.writable_key(key)
         return commands.Put(name, encode_within(self.codec, value, self.settings.max_value_bytes))
 
     def append(self, key: Key, value: V) -> commands.Append:
-        """Check the arguments, and build the operation."""
         name = self.codec.name
         if name != "bytes":
             raise BadArgument(
@@ -135,7 +133,6 @@ class OperationBuilder[V]:
         return commands.Append(self.writable_key(key), self.value(value))
 
     def add(self, key: Key, amount: int) -> Increment:
-        """Check the arguments, and build the operation."""
         if self.codec.name not in ("bytes", "json"):
             raise BadArgument(
                 f"add stores numbers as digits, which {self.codec.name} cannot decode; count with"
@@ -147,7 +144,6 @@ class OperationBuilder[V]:
         return Increment(self.writable_key(key), number)
 
     def delete(self, key: Key) -> commands.Delete:
-        """Check the arguments, and build the operation."""
         return commands.Delete(self.writable_key(key))
 
     def delete_range(
@@ -166,14 +162,12 @@ class OperationBuilder[V]:
         return tuple(commands.Delete(*part) for part in around_internal(first, last))
 
     def swap(self, key: Key, expect: V | None, value: V) -> commands.CompareAndSwap:
-        """Check the arguments, and build the operation."""
         if not self.codec.canonical:
             self.comparable(value)
         expected = None if expect is None else self.comparable(expect)
         return commands.CompareAndSwap(self.writable_key(key), expected, self.value(value))
 
     def get(self, key: Key, revision: int) -> commands.Range:
-        """Check the arguments, and build the query."""
         asked = revision if revision is _NOW else check_whole_number("revision", revision)
         return commands.Range(self.key(key), None, 0, asked)
 
@@ -187,7 +181,6 @@ class OperationBuilder[V]:
         revision: int,
         descending: bool,
     ) -> commands.Range:
-        """Check the arguments, and build the query."""
         first, last = self.span(prefix, start, end)
         limit = check_whole_number("limit", limit)
         revision = check_whole_number("revision", revision)

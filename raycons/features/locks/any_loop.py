@@ -13,7 +13,6 @@ import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from types import TracebackType
 from typing import Any, Self, cast
 
 from raycons.features.kv.fencing import HeldClaim, LoopBound
@@ -93,13 +92,8 @@ class AnyLoopLock:
         self._note_holder()
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        at: TracebackType | None,
-    ) -> None:
-        self._lock.__exit__(kind, error, at)
+    def __exit__(self, *exception: Any) -> None:
+        self._lock.__exit__(*exception)
 
     def _note_holder(self) -> None:
         self._loop = asyncio._get_running_loop()

@@ -15,16 +15,6 @@ from typing import Any, NamedTuple, Self, overload
 
 from raycons.errors import RayconsError
 from raycons.features.kv.fencing import HeldClaim
-from raycons.features.queues import (
-    AsyncItem,
-    AsyncItems,
-    AsyncQueue,
-    AsyncTicket,
-    FailedItem,  # noqa: F401
-    Length,  # noqa: F401 - see `forward`
-    Queued,  # noqa: F401
-    Schedule,  # noqa: F401
-)
 from raycons.features.queues.builder import (
     HasItemId,  # noqa: F401
     QueueOperationBuilder,
@@ -34,6 +24,7 @@ from raycons.features.queues.builder import (
 from raycons.features.queues.claims import DECLINED, DONE, ItemClaim, ItemDisposition
 from raycons.features.queues.direct import finish_directly, take_directly, withdraw
 from raycons.features.queues.finishing import failure_outcome, finish, is_open, stored_result
+from raycons.features.queues.handle import AsyncQueue
 from raycons.features.queues.items import (
     AsyncItem,
     AsyncItems,
@@ -43,11 +34,12 @@ from raycons.features.queues.items import (
     take,
     without_unreadable,
 )
-from raycons.features.queues.rules import Missed  # noqa: F401
+from raycons.features.queues.listings import FailedItem, Length, Queued  # noqa: F401
+from raycons.features.queues.rules import Missed, Schedule  # noqa: F401
 from raycons.features.queues.sigterm import Aborted, SigtermStop
 from raycons.features.queues.stats import QueueConsumer, QueueStats  # noqa: F401
 from raycons.features.queues.steps import QueueSteps, first_id
-from raycons.features.queues.tickets import BaseTicket
+from raycons.features.queues.tickets import AsyncTicket, BaseTicket
 from raycons.features.queues.worker import QueueWorker
 from raycons.runtime.client.blocking import BlockingClient, inherit_docstrings
 from raycons.runtime.client.claims.acquiring import OnLost

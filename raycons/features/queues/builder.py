@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Protocol
 
 from raycons.errors import BadArgument
+from raycons.features.kv.builder import timeout_seconds
 from raycons.features.locks.handles import checked_at_most, label_of
 from raycons.features.queues.claims import ItemClaim
 from raycons.features.user_functions.failures import causes
@@ -183,12 +184,7 @@ def microseconds(name: str, seconds: Any, meaning: str) -> int:
 
 def checked_timeout(timeout: Any) -> float | None:
     """The seconds to wait, or None; raises BadArgument."""
-    seconds = real_number(timeout)
-    if timeout is not None and (seconds is None or seconds < 0):
-        raise BadArgument(
-            f"timeout is {brief(timeout)}; expected the seconds to wait, 0 or more, or None"
-        )
-    return seconds
+    return timeout_seconds(timeout, "the seconds to wait, 0 or more, or None")
 
 
 def key_bytes(key: Any) -> bytes:

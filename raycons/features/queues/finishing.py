@@ -16,10 +16,7 @@ from typing import TYPE_CHECKING, Any
 from raycons import errors
 from raycons.features.kv.fencing import await_outcome
 from raycons.features.queues.builder import QueueOperationBuilder, error_text
-from raycons.features.queues.claims import (
-    DONE,
-    ItemDisposition,
-)
+from raycons.features.queues.claims import DONE, ItemDisposition
 from raycons.features.user_functions.failures import decisive
 from raycons.runtime.client.claims.acquiring import REPLY_TIMEOUT_S
 from raycons.runtime.client.claims.claim_handle import ClaimHandle

@@ -26,9 +26,7 @@ from raycons.runtime.client.notebooks import display_later
 from raycons.runtime.client.paging import page_limit
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.serialization.codecs import ValueCodec
-from raycons.runtime.state_machines.kv.coordination import (
-    Revoked,
-)
+from raycons.runtime.state_machines.kv.coordination import Revoked
 from raycons.runtime.state_machines.kv.queues.messages import (
     ListSchedules,
     ReplaceSchedule,

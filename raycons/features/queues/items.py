@@ -16,13 +16,7 @@ from raycons import errors
 from raycons.errors import BadArgument
 from raycons.features.kv.fencing import HeldClaim, LoopBound
 from raycons.features.queues.builder import QueueOperationBuilder, checked_count, checked_timeout
-from raycons.features.queues.claims import (
-    DECLINED,
-    DONE,
-    FAILED,
-    ItemClaim,
-    ItemDisposition,
-)
+from raycons.features.queues.claims import DECLINED, DONE, FAILED, ItemClaim, ItemDisposition
 from raycons.features.queues.finishing import (
     await_finish,
     begin_finish,

@@ -7,11 +7,7 @@ from typing import TYPE_CHECKING, Any
 from raycons.errors import BadArgument
 from raycons.features.kv.queue_steps import QueueTxnStep
 from raycons.features.queues.builder import HasItemId, QueueOperationBuilder, item_id_of
-from raycons.features.queues.finishing import (
-    begin_finish,
-    failure_outcome,
-    stored_result,
-)
+from raycons.features.queues.finishing import begin_finish, failure_outcome, stored_result
 from raycons.features.queues.items import AsyncItem
 from raycons.runtime.state_machines.kv.queues.messages import (
     Disposition,

@@ -76,3 +76,13 @@ def test_a_quorum_has_whole_numbers(wrong: Any) -> None:
         raycons.Flexible([1, 2, 3], prepare=3, accept=wrong)
     with pytest.raises(BadArgument, match="expected a whole number"):
         raycons.Weighted({1: wrong})
+
+
+@pytest.mark.parametrize(
+    "even", [{"replicas": 2}, {"protocol": "multipaxos", "roles": raycons.Roles(acceptors=4)}]
+)
+def test_a_warning_names_the_line_that_called_start(even: dict[str, Any]) -> None:
+    with pytest.warns(UserWarning, match="an even number") as warned:  # noqa: SIM117
+        with pytest.raises(raycons.BadArgument):  # before Ray starts
+            raycons.start("prod", machines=0, **even)
+    assert [each.filename for each in warned] == [__file__]
