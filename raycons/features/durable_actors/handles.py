@@ -457,7 +457,12 @@ def durable(kind: Any = None, /, *, version: int = 0, **options: Any) -> Any:
         options: see `DurableClass.options`.
     """
     if kind is None:
-        return lambda decorated: durable(decorated, version=version, **options)
+        return lambda decorated: durable_class(decorated, version, options)
+    return durable_class(kind, version, options)
+
+
+def durable_class(kind: Any, version: int, options: dict[str, Any]) -> DurableClass[Any]:
+    """Check the class, and wrap it."""
     check_class(kind)
     number = whole_number(version)
     if number is None or number < 0:
