@@ -10,6 +10,7 @@ import click
 from raycons.cli.output import note
 from raycons.dashboard.access import TOKEN_VARIABLE
 from raycons.lab.bench.suite.bare_hosts import JOB_CONFIG_VARIABLE
+from raycons.runtime.system.own import with_variables
 
 ADDRESS = "RAY_ADDRESS"
 _CHOSEN = f"{__name__}.ray"  # a key in the context of a command
@@ -47,24 +48,15 @@ def isolated_command[**P, T](command: Callable[P, T]) -> Callable[P, T]:
 
     @functools.wraps(command)
     def run(*arguments: P.args, **options: P.kwargs) -> T:
+        from raycons.features.archive.settings import VARIABLE
+
         is_named = click.get_current_context().params.get("name") is not None
-        with _without_archive() if is_named else _without_places():
+        with with_variables({VARIABLE: None}) if is_named else _without_places():
             if address := chosen_address():
                 os.environ[ADDRESS] = address
             return command(*arguments, **options)
 
     return run
-
-
-@contextmanager
-def _without_archive() -> Iterator[None]:
-    from raycons.features.archive.settings import VARIABLE
-
-    hidden = {VARIABLE: os.environ.pop(VARIABLE)} if VARIABLE in os.environ else {}
-    try:
-        yield
-    finally:
-        os.environ.update(hidden)
 
 
 @contextmanager

@@ -64,7 +64,7 @@ async def run_case(
 
 
 def run_blocking_cases[Name: str](
-    cases: Mapping[Name, Callable[[], Figures]], rounds: int, progress: Progress
+    cases: Mapping[Name, Callable[[], Figures]], rounds: int, progress: Progress = no_progress
 ) -> dict[str, Result]:
     """The same for functions that block."""
 
@@ -81,8 +81,7 @@ async def run_once(
 
     A directory must hold a started suite. The round replaces that of an earlier run.
     """
-    rounds = [(0, planned) for planned in cases]
-    await run_rounds(rounds, records, measure, progress=lambda done, name: None, raises=True)
+    await run_rounds([(0, planned) for planned in cases], records, measure, raises=True)
     return [result for planned in cases if (result := records.result(planned.case.name))]
 
 

@@ -3,10 +3,10 @@
 target                     the cluster under test
 kinds, schedule            all faults by name, and their order in a run
 
-faults, impairments        faults of one member: its process; its disk and network
+faults, impairments        faults of a member: its process; its disk and network
 agents                     signals for members on any node
 restarts                   keeps a killed member down
-membership, outage         changes of members; faults of all members
+membership                 transfers of leadership, changes of members, and a full stop
 nodes, hosts, namespaces   Ray nodes and virtual hosts, and their faults
 gateways, etcd_client      faults of the gateways for etcd's protocol, and a client for them
 

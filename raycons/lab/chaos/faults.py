@@ -5,8 +5,8 @@ import contextlib
 import platform
 import signal
 import time
-from collections.abc import Awaitable, Callable
-from typing import Literal, Protocol
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol
 
 from raycons.config import WITH_A_LOG
 from raycons.errors import ClusterError, Unavailable
@@ -15,9 +15,6 @@ from raycons.lab.chaos.restarts import down_marker
 from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.runtime.member.ray_support.naming import NAMESPACE, member_name
 
-FaultKind = Literal["kill", "pause", "partition"]
-
-Clock = Callable[[], float]
 StatusSource = Callable[[], Awaitable[ClusterStatus]]
 
 MAX_LAG_ENTRIES = 1000  # under load, a follower always lags by some entries
@@ -38,27 +35,8 @@ def agent_beside(replica: ReplicaStatus) -> NodeAgent:
     """The agent that can signal a member. Raises ClusterError if one on this host has ended."""
     if replica.hostname != platform.node():
         return agent_on(replica.node)
-    check_is_member(replica)
+    check_title(f"replica {replica.id}", replica.pid, "Member")
     return NodeAgent()
-
-
-def check_is_member(replica: ReplicaStatus) -> int:
-    """The pid of a replica, after checking that this process is a member on this host.
-
-    Raises ClusterError if it runs elsewhere, has ended, or is another program.
-    """
-    check_process(f"replica {replica.id}", replica.hostname, replica.pid, "Member")
-    return replica.pid
-
-
-def check_process(what: str, hostname: str, pid: int, actor_class: str) -> None:
-    """Raise ClusterError unless the process is an actor of this class on this host."""
-    if hostname != platform.node():
-        raise ClusterError(
-            f"{what} runs on {hostname!r}, this is {platform.node()!r}: signals reach only "
-            "processes on the same host"
-        )
-    check_title(what, pid, actor_class)
 
 
 class Kill:
@@ -68,7 +46,6 @@ class Kill:
         self._agent, self._pid = agent_beside(replica), replica.pid
 
     async def inject(self) -> None:
-        """Send the signal."""
         await self._agent.signal(self._pid, signal.SIGKILL)
 
     async def heal(self) -> None:
@@ -90,6 +67,21 @@ class LastingKill(Kill):
     async def heal(self) -> None:
         """Let the member start."""
         await self._agent.call(self._marker.unlink, True)
+
+
+class KillAll:
+    """Kills all members, as in a power failure."""
+
+    def __init__(self, replicas: Sequence[ReplicaStatus]) -> None:
+        self._kills = [Kill(replica) for replica in replicas]
+
+    async def inject(self) -> None:
+        for kill in self._kills:
+            with contextlib.suppress(ProcessLookupError):
+                await kill.inject()
+
+    async def heal(self) -> None:
+        """Do nothing, because Ray restarts the actors."""
 
 
 class Pause:
@@ -122,31 +114,20 @@ class Partition:
         self._member = ray.get_actor(member_name(cluster, replica), namespace=NAMESPACE)
 
     async def inject(self) -> None:
-        """Disconnect the member."""
         await self._member.fault.remote(True, self._clients)
 
     async def heal(self) -> None:
-        """Reconnect the member."""
         await self._member.fault.remote(False)
 
 
-def fault_on_server(kind: FaultKind, status: ClusterStatus) -> Fault:
-    """Create a fault for `status.server`, which the caller injects.
-
-    Raises Unavailable if no member serves, and ClusterError if the member cannot have this fault.
-    """
+def serving_member(status: ClusterStatus) -> ReplicaStatus:
+    """The target of a fault that interrupts the clients. Raises Unavailable if there is none."""
     server = status.replica(status.server)
     if server is None:
         raise Unavailable(
-            f"no member of cluster {status.name!r} is serving, so the fault has no target"
+            f"no member of cluster {status.name!r} is serving clients, so the fault has no target"
         )
-    match kind:
-        case "kill":
-            return Kill(server)
-        case "pause":
-            return Pause(server)
-        case "partition":
-            return Partition(status.name, server.id, clients=False)
+    return server
 
 
 def is_healthy(status: ClusterStatus, size: int) -> bool:
@@ -168,18 +149,18 @@ def is_healthy(status: ClusterStatus, size: int) -> bool:
 
 
 async def wait_until_healthy(
-    status: StatusSource, size: int, *, timeout_s: float = 60.0, clock: Clock = time.monotonic
+    status: StatusSource, size: int, *, timeout_s: float = 60.0
 ) -> ClusterStatus:
     """Wait until all `size` members serve again; returns the status.
 
     Raises ClusterError at the deadline, with the state of each replica.
     """
-    deadline = clock() + timeout_s
+    deadline = time.monotonic() + timeout_s
     while True:
         now = await status()
         if is_healthy(now, size):
             return now
-        if clock() >= deadline:
+        if time.monotonic() >= deadline:
             states = ", ".join(
                 f"{one.id} is {one.state}{f' ({one.reason})' if one.reason else ''}"
                 for one in now.replicas

@@ -2,15 +2,16 @@
 
 import asyncio
 import os
+import platform
 import signal
 import socket
 import warnings
 
 from raycons import aio
-from raycons.errors import Unavailable
+from raycons.errors import ClusterError, Unavailable
 from raycons.features.etcd.hosting.actor import EtcdGateway, running_gateways
 from raycons.features.etcd.settings import EtcdSettings
-from raycons.lab.chaos.faults import check_process
+from raycons.lab.chaos.agents import check_title
 from raycons.lab.chaos.target import CALL_TIMEOUT_S
 from raycons.runtime.cluster.status import ReplicaStatus
 from raycons.runtime.member.ray_support.lookup import actor_named, call_in_thread
@@ -47,7 +48,12 @@ class KillGateway:
             raise Unavailable(f"{address} has no gateway at present")
         async with asyncio.timeout(CALL_TIMEOUT_S):
             pid = (await actor.report.remote()).pid
-        check_process(f"the gateway at {address}", self._beside.hostname, pid, EtcdGateway.__name__)
+        if self._beside.hostname != platform.node():
+            raise ClusterError(
+                f"the gateway at {address} runs on {self._beside.hostname!r}, this is "
+                f"{platform.node()!r}: signals reach only processes on the same host"
+            )
+        check_title(f"the gateway at {address}", pid, EtcdGateway.__name__)
         os.kill(pid, signal.SIGKILL)
 
     async def heal(self) -> None:

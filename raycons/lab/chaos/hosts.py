@@ -12,21 +12,23 @@ import contextlib
 import os
 import re
 import shutil
-import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Protocol, Self
+from typing import NamedTuple, Protocol, Self
 
 from raycons.errors import ClusterError
 from raycons.lab.chaos.faults import Fault
 from raycons.lab.chaos.namespaces import BOTH_WAYS, SUBNET, Chain, Namespaces
 from raycons.lab.chaos.nodes import STORE_BYTES
 from raycons.runtime.cluster.ray_connection.connecting import ENVIRONMENT, join_local_cluster
+from raycons.runtime.cluster.ray_connection.heads import accepts_connections
 from raycons.runtime.ray_internals.host import ray_command
 from raycons.runtime.ray_internals.process import reload_ray_settings
+from raycons.runtime.system.own import with_variables
 from raycons.runtime.transport.contract import Address
 
 PORT = 6379
@@ -47,42 +49,24 @@ class Hosts(Protocol):
         """Stop dropping packets; returns how many were dropped."""
 
 
-class HostPartition:
-    """Disconnects a host in one direction or both.
+class HostPartition(NamedTuple):
+    """Disconnects a host in one direction or both."""
 
-    Args:
-        hosts: all hosts.
-        address: the address of the host to disconnect.
-        chains: the directions.
-        first: a fault to inject before, which is not lifted.
-    """
-
-    def __init__(
-        self,
-        hosts: Hosts,
-        address: str,
-        chains: Sequence[Chain] = BOTH_WAYS,
-        first: Fault | None = None,
-    ) -> None:
-        self._hosts = hosts
-        self._address = address
-        self._chains = tuple(chains)
-        self._first = first
+    hosts: Hosts
+    address: str
+    chains: Sequence[Chain] = BOTH_WAYS
+    first: Fault | None = None  # to inject before; it is not lifted
 
     async def inject(self) -> None:
-        """Disconnect the host."""
-        if self._first is not None:
-            await self._first.inject()
-        await asyncio.to_thread(self._hosts.cut, self._address, self._chains)
+        if self.first is not None:
+            await self.first.inject()
+        await asyncio.to_thread(self.hosts.cut, self.address, self.chains)
 
     async def heal(self) -> None:
-        """Reconnect the host; raises ClusterError if no packet was dropped, as the fault had no
-        effect.
-        """
-        dropped = await asyncio.to_thread(self._hosts.heal, self._address, self._chains)
-        idle = [chain for chain in self._chains if not dropped.get(chain)]
-        if idle:
-            raise ClusterError(f"the cut of {self._address} dropped nothing in {', '.join(idle)}")
+        """Raises ClusterError if no packet was dropped, because the fault then had no effect."""
+        dropped = await asyncio.to_thread(self.hosts.heal, self.address, self.chains)
+        if idle := [chain for chain in self.chains if not dropped.get(chain)]:
+            raise ClusterError(f"the cut of {self.address} dropped nothing in {', '.join(idle)}")
 
 
 def host_of(address: str) -> str:
@@ -134,7 +118,9 @@ class LocalHosts:
             # The path must be short, because it contains sockets.
             self._logs = Path(tempfile.mkdtemp(prefix="rh-", dir="/tmp"))
             stack.callback(shutil.rmtree, self._logs, ignore_errors=True)
-            stack.enter_context(_environment(_driver_environment(self._data_root(self._driver))))
+            stack.callback(reload_ray_settings)
+            stack.enter_context(with_variables(_driver_environment(self._data_root(self._driver))))
+            reload_ray_settings()
             stack.enter_context(self._space)
             self._start_all(stack)
             self._stack = stack.pop_all()
@@ -148,11 +134,9 @@ class LocalHosts:
         return frozenset(self._space.addresses) - {self._head}
 
     def cut(self, address: str, chains: Sequence[Chain]) -> None:
-        """Drop the packets to this host (INPUT) or from it (OUTPUT)."""
         self._space.cut(address, chains)
 
     def heal(self, address: str, chains: Sequence[Chain]) -> dict[Chain, int]:
-        """Stop dropping packets; returns how many were dropped."""
         return self._space.heal(address, chains)
 
     def command(self, address: str, *words: str) -> list[str]:
@@ -187,7 +171,8 @@ class LocalHosts:
             self._start(address, f"--address={Address(self._head, PORT)}")
             return
         self._start(address, "--head", f"--port={PORT}", f"--include-dashboard={self._jobs}")
-        _wait(lambda: _accepts_connections(address), "its head did not accept connections")
+        is_up = partial(accepts_connections, address, PORT, POLL_INTERVAL_S)
+        _wait(is_up, "its head did not accept connections")
 
     def _start(self, address: str, *arguments: str) -> None:
         number = _host_number(address)
@@ -231,21 +216,6 @@ def _driver_environment(data_root: Path) -> dict[str, str]:
     return {**ENVIRONMENT, **asked, "RAYCONS_HOME": str(data_root)}
 
 
-@contextlib.contextmanager
-def _environment(values: Mapping[str, str]) -> Iterator[None]:
-    before = {name: os.environ.get(name) for name in values}
-    os.environ.update(values)
-    try:
-        reload_ray_settings()
-        yield
-    finally:
-        for name, value in before.items():
-            os.environ.pop(name)
-            if value is not None:
-                os.environ[name] = value
-        reload_ray_settings()
-
-
 def _host_number(address: str) -> str:
     return re.split(r"[.:]", address)[-1]
 
@@ -254,14 +224,6 @@ def _live_node_count() -> int:
     import ray
 
     return sum(node["Alive"] for node in ray.nodes())  # type: ignore[no-untyped-call]
-
-
-def _accepts_connections(address: str) -> bool:
-    try:
-        socket.create_connection((address, PORT), POLL_INTERVAL_S).close()
-    except OSError:
-        return False
-    return True
 
 
 def _wait(condition: Callable[[], bool], otherwise: str) -> None:

@@ -1,20 +1,20 @@
 """The kinds of faults by name, with their requirements and constructors."""
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set
+from typing import Literal
 
 import msgspec
 
 from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument, ClusterError, Unavailable
-from raycons.lab.chaos.faults import Fault, Kill, Partition, Pause
+from raycons.lab.chaos.faults import Fault, Kill, KillAll, Partition, Pause
 from raycons.lab.chaos.gateways import KillGateway
 from raycons.lab.chaos.hosts import HostPartition, Hosts, host_of
-from raycons.lab.chaos.impairments import FailingDisk, PacketLoss, SlowDisk
-from raycons.lab.chaos.membership import LeadershipTransfer, MembershipChurn
+from raycons.lab.chaos.impairments import FailingDisk, packet_loss, slow_disk
+from raycons.lab.chaos.membership import FullStop, LeadershipTransfer, MembershipChurn
 from raycons.lab.chaos.namespaces import BOTH_WAYS, Chain
 from raycons.lab.chaos.nodes import GcsOutage, NodeReplacement, Nodes, Reboot
-from raycons.lab.chaos.outage import FullStop, KillAll
 from raycons.lab.chaos.schedule import PlannedFault
 from raycons.lab.chaos.target import (
     ClusterUnderTest,
@@ -27,6 +27,9 @@ from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus
 
 LOSS = (0.02, 0.3)  # the range of the share of lost frames, in each direction
 SLOW_DISK_S = (0.01, 0.3)  # the range of the delay of each sync
+
+# `unsupported_reason` defines them.
+Need = Literal["injection", "disk", "leader", "all roles", "peers", "nodes", "hosts", "gateways"]
 
 
 class FaultContext(msgspec.Struct, frozen=True):
@@ -43,14 +46,7 @@ class FaultType(msgspec.Struct, frozen=True):
     """A kind of fault."""
 
     make: Callable[[FaultContext], Fault]
-    needs_injection: bool = False  # a cluster with fault_injection=True
-    needs_disk: bool = False  # members with their data on disk
-    needs_peers: bool = False  # more than one replica
-    needs_all_roles: bool = False  # a cluster without separate roles
-    needs_leader: bool = False  # a protocol with a leader
-    needs_nodes: bool = False  # Ray nodes that were started for this run
-    needs_hosts: bool = False  # hosts that may be disconnected
-    needs_gateways: bool = False  # a load that goes through etcd's protocol
+    needs: Set[Need] = frozenset()
     alone: bool = False  # never together with another fault
     hits_leader: bool = False  # affects the leader, whichever member is the victim
     within: str = ""  # the affected part of a member, which can have one fault at a time
@@ -62,16 +58,16 @@ def _partition(context: FaultContext) -> Fault:
 
 
 def _drop_inbound(context: FaultContext) -> Fault:
-    return PacketLoss(context.target, context.victim.id, inward=1.0)
+    return packet_loss(context.target, context.victim.id, inward=1.0)
 
 
 def _drop_outbound(context: FaultContext) -> Fault:
-    return PacketLoss(context.target, context.victim.id, outward=1.0)
+    return packet_loss(context.target, context.victim.id, outward=1.0)
 
 
 def _loss(context: FaultContext) -> Fault:
     share = LOSS[0] + (LOSS[1] - LOSS[0]) * context.draw
-    return PacketLoss(context.target, context.victim.id, outward=share, inward=share)
+    return packet_loss(context.target, context.victim.id, outward=share, inward=share)
 
 
 def _nodes(target: ClusterUnderTest) -> Nodes:
@@ -86,7 +82,7 @@ def _hosts(target: ClusterUnderTest) -> Hosts:
     return target.hosts
 
 
-def _host_partition(*chains: Chain) -> Callable[[FaultContext], Fault]:
+def _host_partition(*chains: Chain) -> FaultType:
     def make(context: FaultContext) -> Fault:
         # If the leader is on the head's host, first transfer leadership to the victim.
         led = context.status.protocol in WITH_A_LOG
@@ -94,12 +90,12 @@ def _host_partition(*chains: Chain) -> Callable[[FaultContext], Fault]:
         first = LeadershipTransfer(context.target, context.victim.id) if elsewhere else None
         return HostPartition(_hosts(context.target), host_of(context.victim.address), chains, first)
 
-    return make
+    return FaultType(make, {"peers", "hosts"}, alone=True, hits_leader=True)
 
 
 def _slow_disk(context: FaultContext) -> Fault:
     delay_s = SLOW_DISK_S[0] + (SLOW_DISK_S[1] - SLOW_DISK_S[0]) * context.draw
-    return SlowDisk(context.target, context.victim.id, delay_s)
+    return slow_disk(context.target, context.victim.id, delay_s)
 
 
 def _lost_node(context: FaultContext) -> Fault:
@@ -122,78 +118,42 @@ def _transfer(context: FaultContext) -> Fault:
 
 # docs/internals/verification.md describes them.
 KINDS: Mapping[str, FaultType] = {
-    "kill": FaultType(lambda context: Kill(context.victim), needs_disk=True),
-    "pause": FaultType(lambda context: Pause(context.victim)),
-    "partition": FaultType(_partition, within="network", needs_injection=True),
-    "deaf": FaultType(_drop_inbound, within="network", needs_injection=True),
-    "mute": FaultType(_drop_outbound, within="network", needs_injection=True),
-    "loss": FaultType(_loss, within="network", needs_injection=True, measured=False),
-    "slow-disk": FaultType(
-        _slow_disk, within="disk", needs_injection=True, needs_disk=True, measured=False
-    ),
+    "kill": FaultType(lambda it: Kill(it.victim), {"disk"}),
+    "pause": FaultType(lambda it: Pause(it.victim)),
+    "partition": FaultType(_partition, {"injection"}, within="network"),
+    "deaf": FaultType(_drop_inbound, {"injection"}, within="network"),
+    "mute": FaultType(_drop_outbound, {"injection"}, within="network"),
+    "loss": FaultType(_loss, {"injection"}, within="network", measured=False),
+    "slow-disk": FaultType(_slow_disk, {"injection", "disk"}, within="disk", measured=False),
     "hung-disk": FaultType(
-        lambda context: SlowDisk(context.target, context.victim.id),
-        within="disk",
-        needs_injection=True,
-        needs_disk=True,
+        lambda it: slow_disk(it.target, it.victim.id), {"injection", "disk"}, within="disk"
     ),
     "bad-disk": FaultType(
-        lambda context: FailingDisk(context.target, context.victim.id),
-        within="disk",
-        needs_injection=True,
-        needs_disk=True,
+        lambda it: FailingDisk(it.target, it.victim.id), {"injection", "disk"}, within="disk"
     ),
-    "transfer": FaultType(_transfer, needs_peers=True, needs_leader=True, hits_leader=True),
-    "gateway": FaultType(
-        lambda context: KillGateway(context.target.name, context.victim), needs_gateways=True
-    ),
+    "transfer": FaultType(_transfer, {"peers", "leader"}, hits_leader=True),
+    "gateway": FaultType(lambda it: KillGateway(it.target.name, it.victim), {"gateways"}),
     "node": FaultType(
-        lambda context: Reboot(_nodes(context.target), context.victim.node),
-        needs_disk=True,
-        needs_peers=True,
-        needs_nodes=True,
-        alone=True,
+        lambda it: Reboot(_nodes(it.target), it.victim.node), {"disk", "peers", "nodes"}, alone=True
     ),
-    "lost-node": FaultType(
-        _lost_node, needs_disk=True, needs_peers=True, needs_nodes=True, alone=True
-    ),
-    "host-cut": FaultType(
-        _host_partition(*BOTH_WAYS),
-        needs_peers=True,
-        needs_hosts=True,
-        alone=True,
-        hits_leader=True,
-    ),
-    "host-deaf": FaultType(
-        _host_partition("INPUT"), needs_peers=True, needs_hosts=True, alone=True, hits_leader=True
-    ),
-    "host-mute": FaultType(
-        _host_partition("OUTPUT"), needs_peers=True, needs_hosts=True, alone=True, hits_leader=True
-    ),
+    "lost-node": FaultType(_lost_node, {"disk", "peers", "nodes"}, alone=True),
+    "host-cut": _host_partition(*BOTH_WAYS),
+    "host-deaf": _host_partition("INPUT"),
+    "host-mute": _host_partition("OUTPUT"),
     "gcs": FaultType(
-        lambda context: GcsOutage(_nodes(context.target), context.draw),
-        needs_nodes=True,
-        alone=True,
-        measured=False,
+        lambda it: GcsOutage(_nodes(it.target), it.draw), {"nodes"}, alone=True, measured=False
     ),
     "churn": FaultType(
-        lambda context: MembershipChurn(context.target, context.victim.id),
-        needs_all_roles=True,
+        lambda it: MembershipChurn(it.target, it.victim.id),
+        {"all roles"},
         alone=True,
         measured=False,
     ),
     "blackout": FaultType(
-        lambda context: KillAll(running_members(context.status)),
-        needs_disk=True,
-        alone=True,
-        hits_leader=True,
+        lambda it: KillAll(running_members(it.status)), {"disk"}, alone=True, hits_leader=True
     ),
     "stop": FaultType(
-        lambda context: FullStop(context.target),
-        needs_disk=True,
-        alone=True,
-        hits_leader=True,
-        measured=False,
+        lambda it: FullStop(it.target), {"disk"}, alone=True, hits_leader=True, measured=False
     ),
 }
 EXCLUSIVE_KINDS = frozenset(name for name, kind in KINDS.items() if kind.alone)
@@ -214,24 +174,24 @@ def unsupported_reason(
     >>> unsupported_reason("pause", ClusterSettings(storage="memory"))
     ''
     """
-    kind = KINDS[name]
-    if kind.needs_injection and not settings.fault_injection:
+    needs = KINDS[name].needs
+    if "injection" in needs and not settings.fault_injection:
         return "the cluster was started without fault injection"
-    if kind.needs_disk and settings.storage != "disk":
+    if "disk" in needs and settings.storage != "disk":
         return "in-memory members lose their data when their process exits"
-    if kind.needs_leader and settings.protocol not in WITH_A_LOG:
+    if "leader" in needs and settings.protocol not in WITH_A_LOG:
         return f"{settings.protocol} has no leader"
-    if kind.needs_all_roles and settings.roles is not None:
+    if "all roles" in needs and settings.roles is not None:
         return "the number of members in each role was fixed at the start of the cluster"
-    if kind.needs_peers and (settings.roles or settings).replicas < 2:
+    if "peers" in needs and (settings.roles or settings).replicas < 2:
         return "there is only one replica"
-    if kind.needs_nodes and not on_own_nodes:
+    if "nodes" in needs and not on_own_nodes:
         return "no Ray nodes were started for the run"
-    if kind.needs_hosts and not on_own_hosts:
+    if "hosts" in needs and not on_own_hosts:
         return "no hosts were created for the run"
-    if kind.needs_gateways and not through_gateways:
+    if "gateways" in needs and not through_gateways:
         return "the load does not go through etcd's protocol"
-    if kind.needs_hosts and settings.transport != "tcp":
+    if "hosts" in needs and settings.transport != "tcp":
         return "this needs members that listen on ports, as with transport='tcp'"
     return ""
 
@@ -243,34 +203,17 @@ def check_names(names: Sequence[str]) -> None:
             raise BadArgument(f"there is no fault {name!r}; choose from {', '.join(KINDS)}")
 
 
-def select_kinds(
-    names: Sequence[str],
-    settings: ClusterSettings,
-    *,
-    on_own_nodes: bool = False,
-    on_own_hosts: bool = False,
-    through_gateways: bool = False,
-) -> tuple[str, ...]:
+def select_kinds(names: Sequence[str], settings: ClusterSettings, **run: bool) -> tuple[str, ...]:
     """The kinds with these names, or without names all that are possible for the cluster.
 
-    Raises BadArgument for an unknown name, or an impossible fault.
+    `run` has the options of `unsupported_reason`. Raises BadArgument for an unknown name, or an
+    impossible fault.
     """
-
-    def reason_against(name: str) -> str:
-        return unsupported_reason(
-            name,
-            settings,
-            on_own_nodes=on_own_nodes,
-            on_own_hosts=on_own_hosts,
-            through_gateways=through_gateways,
-        )
-
     if not names:
-        return tuple(name for name in KINDS if not reason_against(name))
+        return tuple(name for name in KINDS if not unsupported_reason(name, settings, **run))
     check_names(names)
     for name in names:
-        reason = reason_against(name)
-        if reason:
+        if reason := unsupported_reason(name, settings, **run):
             raise BadArgument(f"fault {name!r}: {reason}")
     return tuple(dict.fromkeys(names))
 
@@ -293,9 +236,9 @@ def create_fault(
     """
     kind = KINDS[planned.kind]
     fit = [one for one in running_members(status) if not _conflicts(kind, taken.get(one.id, ()))]
-    if kind.needs_nodes:
+    if "nodes" in kind.needs:
         fit = [one for one in fit if one.node in _nodes(target).killable()]
-    if kind.needs_hosts:
+    if "hosts" in kind.needs:
         fit = [one for one in fit if host_of(one.address) in _hosts(target).remote()]
     if not fit:
         raise Unavailable(f"no member of cluster {status.name!r} is serving without a fault")
@@ -303,9 +246,8 @@ def create_fault(
     at_leader = planned.at_leader or kind.hits_leader
     # Prefer the leader or, without one, the member that clients use, if it has no other fault.
     victim = fit[0] if at_leader else others[int(planned.draw * len(others)) % len(others)]
-    return kind.make(
-        FaultContext(target, status, victim, planned.draw, frozenset(taken))
-    ), victim.id
+    context = FaultContext(target, status, victim, planned.draw, frozenset(taken))
+    return kind.make(context), victim.id
 
 
 def _conflicts(kind: FaultType, others: Sequence[str]) -> bool:

@@ -1,8 +1,9 @@
-"""Operations of an administrator under load: leadership transfers and membership changes."""
+"""Operations of an administrator under load: transfers, membership changes and a full stop."""
 
 import asyncio
 import contextlib
 from collections import Counter
+from typing import NamedTuple
 
 from raycons.errors import NoSuchMember, OutcomeUnknown, RayconsError
 from raycons.lab.chaos.target import ClusterUnderTest, transfer_candidates
@@ -14,19 +15,28 @@ ADD_TIMEOUT_S = 30.0  # how long to wait for an addition with an unknown outcome
 PAUSE_S = 0.5
 
 
-class LeadershipTransfer:
+class FullStop(NamedTuple):
+    """Stops the whole cluster, and starts it from its disks."""
+
+    target: ClusterUnderTest
+
+    async def inject(self) -> None:
+        await self.target.stop()
+
+    async def heal(self) -> None:
+        await self.target.start()
+
+
+class LeadershipTransfer(NamedTuple):
     """Transfers leadership to member `to`.
 
     If that member was replaced in the meantime, another one outside `taken` becomes the leader; if
     `taken` is None, none does.
     """
 
-    def __init__(
-        self, target: ClusterUnderTest, to: int, taken: frozenset[int] | None = None
-    ) -> None:
-        self._target = target
-        self.to = to
-        self._taken = taken
+    target: ClusterUnderTest
+    to: int
+    taken: frozenset[int] | None = None
 
     async def inject(self) -> None:
         """Transfer leadership.
@@ -34,13 +44,13 @@ class LeadershipTransfer:
         Raises Unavailable if the member does not catch up in time, and NoSuchMember if it was
         replaced and there is no alternative.
         """
-        cluster = self._target.cluster
+        cluster = self.target.cluster
         try:
             await cluster.transfer_leader(self.to, timeout=TRANSFER_TIMEOUT_S)
         except NoSuchMember:
-            if self._taken is None:
+            if self.taken is None:
                 raise
-            others = transfer_candidates(await self._target.status(), self._taken)
+            others = transfer_candidates(await self.target.status(), self.taken)
             if not others:
                 raise
             await cluster.transfer_leader(others[0], timeout=TRANSFER_TIMEOUT_S)
@@ -70,15 +80,11 @@ class MembershipChurn:
         """Wait for a change that may be in progress; raises TimeoutError if there is none."""
         async with asyncio.timeout(ADD_TIMEOUT_S):
             while True:
-                if await self._is_larger():
-                    return
+                with contextlib.suppress(RayconsError):
+                    status = await self._target.status()
+                    if len(status.voters) > self._target.cluster_spec.settings.replicas:
+                        return
                 await asyncio.sleep(PAUSE_S)
-
-    async def _is_larger(self) -> bool:
-        with contextlib.suppress(RayconsError):
-            status = await self._target.status()
-            return len(status.voters) > self._target.cluster_spec.settings.replicas
-        return False
 
     async def heal(self) -> None:
         """Remove the old member as soon as possible.

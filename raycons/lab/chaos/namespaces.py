@@ -9,7 +9,6 @@ but nothing arrives.
 """
 
 import contextlib
-import ctypes
 import os
 import re
 import shutil
@@ -29,7 +28,6 @@ PREFIX = "raycons"
 SUBNET = "10.77.0."  # invisible outside the namespaces
 SUBNET_6 = "fd00:77::"
 INTERFACE = "eth0"
-CLONE_NEWNET = 0x40000000  # setns(2): only a network namespace
 
 
 def missing_requirement(*tools: str) -> str:
@@ -133,30 +131,18 @@ class Namespaces:
     @contextlib.contextmanager
     def entered(self, address: str) -> Iterator[None]:
         """Let this thread, and the threads that it starts, use the network of a host."""
-        before = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
-        try:
-            inside = os.open(f"/run/netns/{self._names[address]}", os.O_RDONLY)
-            try:
-                _set_namespace(inside)
-            finally:
-                os.close(inside)
+        with open("/proc/thread-self/ns/net", "rb") as before:
+            with open(f"/run/netns/{self._names[address]}", "rb") as inside:
+                os.setns(inside, os.CLONE_NEWNET)
             try:
                 yield
             finally:
-                _set_namespace(before)
-        finally:
-            os.close(before)
+                os.setns(before, os.CLONE_NEWNET)
 
 
 def _rule(chain: Chain) -> tuple[str, ...]:
     """The rule that drops all packets between hosts, but none within a host."""
     return chain, "-i" if chain == "INPUT" else "-o", INTERFACE, "-j", "DROP"
-
-
-def _set_namespace(descriptor: int) -> None:
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.setns(descriptor, CLONE_NEWNET) != 0:
-        raise OSError(ctypes.get_errno(), "setns")
 
 
 def _existing_namespaces() -> set[str]:

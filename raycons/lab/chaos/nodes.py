@@ -19,6 +19,7 @@ from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.runtime.cluster.ray_connection.connecting import ENVIRONMENT, join_local_cluster
 from raycons.runtime.ray_internals import local_nodes
+from raycons.runtime.system.own import with_variables
 from raycons.runtime.system.processes import descendants
 
 STORE_BYTES = 80 * 1024 * 1024  # for Ray's objects, which are not used
@@ -57,7 +58,6 @@ class Reboot:
         self._lost: Path | None = None
 
     async def inject(self) -> None:
-        """Kill the node."""
         self._lost = await self._nodes.kill(self._node)
 
     async def heal(self) -> None:
@@ -92,12 +92,12 @@ class LocalNodes:
         self._made = 0
         self._cluster: Any = None
         self._nodes: dict[str, tuple[Any, Path]] = {}  # Ray id -> node and data directory
-        self._home = os.environ.get("RAYCONS_HOME")
+        self._stack = contextlib.ExitStack()
 
     def __enter__(self) -> Self:
         os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
         head = self.empty_root()
-        os.environ["RAYCONS_HOME"] = str(head)
+        self._stack.enter_context(with_variables({"RAYCONS_HOME": str(head)}))
         try:
             self._cluster = local_nodes.start_head(
                 _durable_gcs(self._root / "gcs"), include_dashboard=False, **_arguments(head)
@@ -119,9 +119,7 @@ class LocalNodes:
         ray.shutdown()
         if self._cluster is not None:
             self._cluster.shutdown()
-        os.environ.pop("RAYCONS_HOME")
-        if self._home is not None:
-            os.environ["RAYCONS_HOME"] = self._home
+        self._stack.close()
 
     def killable(self) -> frozenset[str]:
         """See Nodes: all except the head."""
@@ -183,11 +181,7 @@ def _durable_gcs(root: Path) -> dict[str, Any]:
 
 @contextlib.asynccontextmanager
 async def spread_cluster(**settings: Any) -> AsyncIterator[AsyncCluster]:
-    """A new cluster whose members use the data directories of their nodes; destroyed at the end.
-
-    Args:
-        settings: the arguments of `raycons.start`.
-    """
+    """Start a cluster whose members use the data directories of their nodes, and destroy it."""
     name = f"chaos-{uuid4().hex[:8]}"
     cluster = await aio.start(name, repair_grace=REPAIR_GRACE_S, **settings)
     try:
@@ -213,7 +207,6 @@ class GcsOutage:
         self._since: float | None = None
 
     async def inject(self) -> None:
-        """Kill the GCS."""
         self._since = time.monotonic()
         await self._nodes.kill_gcs()
 

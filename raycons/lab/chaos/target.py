@@ -40,7 +40,6 @@ class ClusterUnderTest:
 
     @property
     def name(self) -> str:
-        """The cluster's name."""
         return self.cluster_spec.name
 
     def kv(self) -> Any:

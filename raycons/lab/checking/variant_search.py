@@ -13,11 +13,7 @@ from raycons.charts.events import Kind
 from raycons.config import RaftSettings
 from raycons.errors import Unavailable
 from raycons.lab.checking.contract import Counterexample, Run
-from raycons.lab.checking.intersection import (
-    MAX_MEMBERS,
-    DisjointQuorums,
-    find_disjoint_quorums,
-)
+from raycons.lab.checking.intersection import MAX_MEMBERS, DisjointQuorums, find_disjoint_quorums
 from raycons.lab.checking.program import FOLLOWERS, LEADER, Step, format_program
 from raycons.lab.checking.scripts import MIXES, SIZES, Mix, Script
 from raycons.lab.experiments.contract import ImpossibleStep
@@ -94,11 +90,9 @@ class VariantSearch:
         return run._replace(violation=trial.counterexample(verdict, self.protocol))
 
     def reproduces(self, found: ExperimentCounterexample) -> bool:
-        again = self._retry(found, found._steps)
-        return again is not None and (again.explanation, again._end_s) == (
-            found.explanation,
-            found._end_s,
-        )
+        if (again := self._retry(found, found._steps)) is None:
+            return False
+        return (again.explanation, again._end_s) == (found.explanation, found._end_s)
 
     def shrink(self, found: ExperimentCounterexample) -> Counterexample:
         """Remove runs of steps, and then single ones (delta debugging)."""

@@ -1,5 +1,6 @@
 """This process: its clock, memory, processors and limits, and its exit."""
 
+import contextlib
 import ctypes
 import io
 import itertools
@@ -8,6 +9,7 @@ import platform
 import re
 import resource
 import time
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from raycons.runtime.system import LINUX
@@ -25,6 +27,25 @@ def environment() -> dict[str, str]:
     present = itertools.takewhile(bool, map(entries.__getitem__, itertools.count()))
     parts = (os.fsdecode(each).partition("=") for each in present)
     return {name: value for name, _, value in parts if name}
+
+
+@contextlib.contextmanager
+def with_variables(variables: Mapping[str, str | None]) -> Iterator[None]:
+    """Change these environment variables during the block; None hides one."""
+
+    def assign(values: Mapping[str, str | None]) -> None:
+        for name, value in values.items():
+            if value is None:
+                os.environ.pop(name, None)
+            else:
+                os.environ[name] = value
+
+    before = {name: os.environ.get(name) for name in variables}
+    assign(variables)
+    try:
+        yield
+    finally:
+        assign(before)
 
 
 def resident_bytes() -> int:

@@ -119,7 +119,7 @@ def in_order(faults: Sequence[PlannedFault]) -> list[PlannedFault]:
     >>> [one.kind for one in in_order(planned)]
     ['deaf', 'pause']
     """
-    return sorted(faults, key=lambda one: not KINDS[one.kind].needs_injection)
+    return sorted(faults, key=lambda one: "injection" not in KINDS[one.kind].needs)
 
 
 @contextlib.contextmanager

@@ -23,6 +23,7 @@ import uvloop
 
 from raycons import aio
 from raycons.aio import AsyncCluster
+from raycons.config import MIB
 from raycons.errors import ClusterError
 from raycons.features.archive.running.actor import run_archiver
 from raycons.lab.bench.archive.minio import S3Server, minio_server
@@ -31,16 +32,9 @@ from raycons.lab.bench.harness.arena import private_ray
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.harness.workload import summarize
 from raycons.lab.bench.keys.loads import write_load
-from raycons.lab.bench.runs import (
-    Figures,
-    Report,
-    no_progress,
-    run_blocking_cases,
-    run_case,
-    run_cases,
-)
+from raycons.lab.bench.runs import Figures, Report, run_blocking_cases, run_case, run_cases
 from raycons.lab.chaos.losses.run import LossPlan, run_losses
-from raycons.runtime.system.own import peak_bytes, shared_bytes
+from raycons.runtime.system.own import peak_bytes, shared_bytes, with_variables
 
 CLIENTS = 64
 VALUE_BYTES = 64
@@ -50,7 +44,6 @@ QUIET_S = 3.0  # from the end of the load until the cluster counts as idle
 LARGE_VALUE_BYTES = 1 << 18
 WRITERS = 8  # of large values
 START_TIMEOUT_S = 300.0
-MIB = 1 << 20
 
 
 class ArchivePlan(NamedTuple):
@@ -97,25 +90,11 @@ class _Site:
 def _site(server: S3Server) -> Iterator[_Site]:
     with (
         scratch_directory("archive") as root,
-        _environment(server.environment | {"RAYCONS_HOME": str(root)}),
+        server.instead_of_aws(),
+        with_variables({"RAYCONS_HOME": str(root)}),
         private_ray(),
     ):
         yield _Site(server, root)
-
-
-@contextlib.contextmanager
-def _environment(variables: Mapping[str, str]) -> Iterator[None]:
-    """Set these variables, and hide the user's own for AWS, from the processes that start now."""
-    before = {**os.environ}
-    for name in before:
-        if name.startswith("AWS_"):
-            del os.environ[name]
-    os.environ.update(variables)
-    try:
-        yield
-    finally:
-        os.environ.clear()
-        os.environ.update(before)
 
 
 # --- cost -----------------------------------------------------------------------------------------
@@ -200,8 +179,7 @@ def _lag(server: S3Server, plan: ArchivePlan) -> Report:
             await asyncio.sleep(2 * seconds)
             idle = sum(at >= began for at in proxy.writes) / (2 * seconds)
         return {
-            "lag_p50_s": round(float(np.percentile(lags, 50)), 2),
-            "lag_p99_s": round(float(np.percentile(lags, 99)), 2),
+            **{f"lag_p{at}_s": round(float(np.percentile(lags, at)), 2) for at in (50, 99)},
             "write_requests_per_second": round(busy, 2),  # under load
             "idle_write_requests_per_10_s": round(10 * idle, 2),
         }
@@ -294,15 +272,13 @@ def _repeated(server: S3Server, plan: ArchivePlan) -> Report:
         loss = LossPlan(
             losses=1, seed=next(seeds), parts=(), work_s=(4.0, 6.0), interrupts_starts=False
         )
-        with scratch_directory("loss") as scratch, _environment(server.environment):
-            settings = {"archive": server.new_url()}
-            report = run_losses(settings, loss, scratch=scratch, progress=lambda done, doing: None)
+        with scratch_directory("loss") as scratch, server.instead_of_aws():
+            report = run_losses({"archive": server.new_url()}, loss, scratch=scratch)
         if not report.verdict:
             raise ClusterError("; ".join(each.detail for each in report.proofs if not each.holds))
         return {"repeated_s": report.repeated_s[0]}  # by each worker
 
-    results = run_blocking_cases({"loss": one_loss}, plan.rounds, no_progress)
-    return results["loss"].spreads(repeated_s=2)
+    return run_blocking_cases({"loss": one_loss}, plan.rounds)["loss"].spreads(repeated_s=2)
 
 
 PARTS: Mapping[str, Callable[[S3Server, ArchivePlan], Report]] = {

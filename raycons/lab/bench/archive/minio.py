@@ -15,6 +15,7 @@ from typing import NamedTuple
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.suite.peers.processes import LOOPBACK, free_ports
+from raycons.runtime.system.own import with_variables
 from raycons.runtime.system.processes import bound
 
 BUCKET = "archives"
@@ -44,6 +45,11 @@ class S3Server(NamedTuple):
             "AWS_REGION": "us-east-1",
             "AWS_EC2_METADATA_DISABLED": "true",
         }
+
+    def instead_of_aws(self) -> contextlib.AbstractContextManager[None]:
+        """Replace the user's variables for AWS, also in the processes that start meanwhile."""
+        hidden = dict.fromkeys(name for name in os.environ if name.startswith("AWS_"))
+        return with_variables(hidden | self.environment)
 
     def new_url(self) -> str:
         """An address for a new archive."""

@@ -28,6 +28,7 @@ from raycons.lab.bench.availability.faults import FaultKind, LeaderFaultInjector
 from raycons.lab.bench.availability.phases import Interruption, split_into_phases
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.connections import open_session
+from raycons.lab.bench.harness.workload import in_background
 from raycons.lab.bench.keys.loads import write_operation
 from raycons.lab.bench.measures import Phases
 from raycons.lab.bench.runs import (
@@ -157,12 +158,7 @@ class Trial(NamedTuple):
     restless: bool  # whether the serving member changed before the fault
 
 
-async def run_trials(
-    write: Write,
-    faults: LeaderFaultInjector,
-    *,
-    count: int,
-) -> list[Trial]:
+async def run_trials(write: Write, faults: LeaderFaultInjector, *, count: int) -> list[Trial]:
     """Inject `count` faults into the serving member, and wait for all replicas before each.
 
     Args:
@@ -175,10 +171,8 @@ async def run_trials(
             fault had no effect.
     """
     recovery = RecoveryTimer()
-    writer = Writer(write, recovery)
-    writing = asyncio.create_task(writer.run())
     done: list[Trial] = []
-    try:
+    async with in_background(Writer(write, recovery).run()):
         for _ in range(count):
             settling = await faults.wait_until_ready()
             clocks = await faults.clocks(settling)
@@ -196,16 +190,8 @@ async def run_trials(
                     f"replica {before.server} served before the fault"
                     f"{f', in {term_or_ballot(before)},' if before.term else ''} and still does"
                 )
-            done.append(
-                Trial(
-                    interruption.seconds,
-                    parts,
-                    _server_and_term(settling) != _server_and_term(before),
-                )
-            )
-    finally:
-        writing.cancel()
-        await asyncio.gather(writing, return_exceptions=True)
+            restless = _server_and_term(settling) != _server_and_term(before)
+            done.append(Trial(interruption.seconds, parts, restless))
     return done
 
 

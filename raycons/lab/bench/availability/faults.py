@@ -13,14 +13,14 @@ import msgspec
 
 from raycons.aio import AsyncCluster
 from raycons.config import WITH_A_LOG
-from raycons.errors import Unavailable
 from raycons.lab.bench.harness.clocks import Alignment, align_with
 from raycons.lab.chaos.agents import CALL_TIMEOUT_S, NodeAgent
 from raycons.lab.chaos.faults import (
     Fault,
     LastingKill,
+    Partition,
     agent_beside,
-    fault_on_server,
+    serving_member,
     wait_until_healthy,
 )
 from raycons.lab.chaos.kinds import KINDS, FaultContext, select_kinds
@@ -60,7 +60,6 @@ class LeaderFaultInjector:
         self._target = ClusterUnderTest(cluster, nodes)
 
     async def status(self) -> ClusterStatus:
-        """The cluster's status."""
         return await self._cluster.status()
 
     async def clocks(self, status: ClusterStatus) -> dict[int, Alignment]:
@@ -93,7 +92,7 @@ class LeaderFaultInjector:
         heir = next(able, status.server)
         if heir == status.server:
             if self._kind in SIGNAL_FAULTS:  # the start of an agent is no part of the failover
-                server = _server(status)
+                server = serving_member(status)
                 self._agents[server.node] = agent_beside(server)
                 await self._agents[server.node].call(os.getpid)
             return status
@@ -118,19 +117,10 @@ class LeaderFaultInjector:
 
         Raises Unavailable if no member does, and ClusterError if the fault is not possible for it.
         """
-        settings = self._cluster.cluster_spec.settings
+        settings, server = self._cluster.cluster_spec.settings, serving_member(status)
         # A member in memory never returns.
         if self._kind == "kill" and settings.runner and settings.path and status.storage == "disk":
-            return LastingKill(_server(status), settings.path)
+            return LastingKill(server, settings.path)
         if self._kind == "partition":
-            return fault_on_server("partition", status)
-        return KINDS[self._kind].make(FaultContext(self._target, status, _server(status), draw=0.0))
-
-
-def _server(status: ClusterStatus) -> ReplicaStatus:
-    server = status.replica(status.server)
-    if server is None:
-        raise Unavailable(
-            f"no member of cluster {status.name!r} is serving clients, so the fault has no target"
-        )
-    return server
+            return Partition(status.name, server.id, clients=False)
+        return KINDS[self._kind].make(FaultContext(self._target, status, server, draw=0.0))

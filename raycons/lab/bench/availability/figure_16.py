@@ -77,7 +77,6 @@ class SimulatedCase(PlannedCase, frozen=True, kw_only=True):
 
     @property
     def settings(self) -> dict[str, int | float]:
-        """The number of elections in a round, as a setting."""
         return {"trials": self.trials}
 
 
@@ -123,9 +122,7 @@ def elections_report(
     rounds: list[tuple[int, PlannedCase]] = [
         (len(result.rounds) if result else 0, each) for result, each in held
     ]
-    without_loop(
-        run_rounds(rounds, store, measure, progress=lambda *_: None, raises=records is None)
-    )
+    without_loop(run_rounds(rounds, store, measure, raises=records is None))
     for each in simulated:
         if (result := store.result(each.case.name)) and result.problem:
             raise BadArgument(result.problem)

@@ -6,8 +6,9 @@ import msgspec
 import uvloop
 
 from raycons.aio import AsyncCluster
-from raycons.lab.bench.harness.arena import Shape, private_multi_node_ray
-from raycons.lab.chaos.nodes import Nodes, spread_cluster
+from raycons.lab.bench.harness.arena import Shape
+from raycons.lab.bench.harness.scratch import scratch_directory
+from raycons.lab.chaos.nodes import LocalNodes, Nodes, spread_cluster
 
 
 def on_own_nodes[T](shape: Shape, measure: Callable[[AsyncCluster, Nodes], Awaitable[T]]) -> T:
@@ -20,5 +21,5 @@ def on_own_nodes[T](shape: Shape, measure: Callable[[AsyncCluster, Nodes], Await
         async with spread_cluster(**msgspec.structs.asdict(shape)) as cluster:
             return await measure(cluster, nodes)
 
-    with private_multi_node_ray() as nodes:
+    with scratch_directory("nodes") as root, LocalNodes(root, 3) as nodes:
         return uvloop.run(run())

@@ -53,7 +53,6 @@ class PartitionCase(PlannedCase, frozen=True, kw_only=True):
 
     @property
     def settings(self) -> dict[str, int | float]:
-        """The duration and the load, as settings."""
         return {"seconds": self.seconds, "requests_per_second": self.rate}
 
 

@@ -13,11 +13,11 @@ import subprocess
 import tempfile
 import time
 from pathlib import Path
-from types import TracebackType
 from typing import Self
 
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.scratch import scratch_root
+from raycons.lab.bench.suite.peers.processes import command_prefix
 
 # Where packages of Debian and of PostgreSQL's own repositories put the programs.
 INSTALL_DIRECTORIES = ("usr/lib/postgresql/[0-9]*/bin", "usr/pgsql-[0-9]*/bin")
@@ -71,7 +71,7 @@ class PostgresServer:
         command = [self._programs / "postgres", "-D", self._data, "-k", self.folder, *settings]
         with self._log.open("wb") as log:
             return subprocess.Popen(
-                [*_ends_with_this_process(), *map(str, command)],
+                [*command_prefix(), *map(str, command)],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
@@ -109,16 +109,11 @@ class PostgresServer:
             self._create()
             self.start()
         except BaseException:
-            self.__exit__(None, None, None)
+            self.__exit__()
             raise
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.end()
         shutil.rmtree(self.folder, ignore_errors=True)
 
@@ -164,7 +159,3 @@ def find_binaries() -> Path:
             "`conda install -c conda-forge postgresql`"
         )
     return Path(installed).resolve().parent
-
-
-def _ends_with_this_process() -> list[str]:
-    return ["setpriv", "--pdeathsig", "KILL", "--"] if shutil.which("setpriv") else []

@@ -129,7 +129,7 @@ async def _alternate(plan: Plan, parameter: str, records: ResultStore, measure: 
     """Run all rounds. Within each, the cases that agree on `parameter` run next to each other."""
     rounds = missing_rounds(plan, records)
     rounds.sort(key=lambda turn: (turn[0], turn[1].case.parameters[parameter]))
-    await run_rounds(rounds, records, measure, progress=lambda done, name: None)
+    await run_rounds(rounds, records, measure)
 
 
 def _load(setup: Setup, clients: int) -> LoadCase:

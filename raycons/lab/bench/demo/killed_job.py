@@ -130,6 +130,6 @@ def check_results(results: Sequence[int], before: int, runs: int, files: int = 0
 def check_job_outlives_cluster() -> Proof:
     """Run a map in another Ray, lose everything but its archive, and prove that it goes on."""
     with scratch_directory("loss") as scratch:
-        report = run_losses({}, LOSS, scratch=scratch, progress=lambda done, doing: None)
+        report = run_losses({}, LOSS, scratch=scratch)
     claim = "a job resumed from its archive after losing Ray and all disks"
     return Proof(claim, report.verdict, report.proofs[-1].detail)

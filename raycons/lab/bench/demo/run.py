@@ -34,10 +34,11 @@ from raycons.lab.bench.suite.loads.cases import closed_loop_case, with_duration
 from raycons.lab.bench.suite.plan import Plan, PlannedCase
 from raycons.lab.bench.suite.records import CheckResult, Result, ResultStore
 from raycons.lab.bench.suite.runner import Measurement, begin_suite
-from raycons.lab.chaos.faults import FaultKind, fault_on_server, wait_until_healthy
-from raycons.lab.chaos.ledger import Ledger, audit, entries, tallies
+from raycons.lab.chaos.faults import Fault, Kill, Partition, serving_member, wait_until_healthy
+from raycons.lab.chaos.ledger import Ledger
 from raycons.lab.chaos.proofs import Proof, check_replicas_equal
 from raycons.lab.chaos.recorded_clients import RECORDED_CLIENTS, HistoryResult, RecordedClients
+from raycons.runtime.cluster.status import ClusterStatus
 from raycons.runtime.member.clock import boottime
 
 CLIENTS = 64
@@ -123,7 +124,10 @@ async def run_demo(progress: Progress, records: ResultStore) -> DemoReport:
             restarted = time.perf_counter()
             cluster = await _start(name, root)
             restart_s = time.perf_counter() - restarted
-            proofs = [*await _run_checks(cluster, ledger, progress), alone, went_on]
+            progress("checking every write")
+            proofs = await ledger.proofs(cluster)
+            progress("comparing the replicas")
+            proofs += [await check_replicas_equal(cluster), alone, went_on]
             await recorded_clients.final_reads(cluster.kv())
             await cluster.close()
         finally:
@@ -187,10 +191,15 @@ async def _measure_faults(
     for number in range(1, planned.trials + 1):
         if planned.fault == "kill":
             progress(f"kill -9 of the leader under load, {number} of {planned.trials}")
-            waits_s.append(await _failover_trial(cluster, "kill", recovery))
         else:
             progress("disconnecting the leader under load")
-            waits_s.append(await _failover_trial(cluster, "partition", recovery))
+        await asyncio.sleep(SETTLE_S)
+        fault = fault_on_server(planned.fault, await wait_until_healthy(cluster.status, REPLICAS))
+        try:
+            waits_s.append((await recovery.after(fault)).seconds)
+        finally:
+            await fault.heal()
+            await wait_until_healthy(cluster.status, REPLICAS)
     whole = milliseconds(waits_s)
     return Measurement({"p50_ms": whole.p50, "max_ms": whole.max}, np.array(waits_s))
 
@@ -224,23 +233,10 @@ async def _running_clients(
             stopping = True
 
 
-async def _failover_trial(cluster: AsyncCluster, kind: FaultKind, recovery: RecoveryTimer) -> float:
-    await asyncio.sleep(SETTLE_S)
-    fault = fault_on_server(kind, await wait_until_healthy(cluster.status, REPLICAS))
-    try:
-        return (await recovery.after(fault)).seconds
-    finally:
-        await fault.heal()
-        await wait_until_healthy(cluster.status, REPLICAS)
-
-
-async def _run_checks(cluster: AsyncCluster, ledger: Ledger, progress: Progress) -> list[Proof]:
-    progress("checking every write")
-    found = [entry async for entry in entries(cluster)]
-    proofs = audit(ledger.outcomes, found, await tallies(cluster))
-    progress("comparing the replicas")
-    proofs.append(await check_replicas_equal(cluster))
-    return proofs
+def fault_on_server(kind: str, status: ClusterStatus) -> Fault:
+    """A kill of the leader, which Ray restarts at once, or a partition from the other members."""
+    server = serving_member(status)
+    return Kill(server) if kind == "kill" else Partition(status.name, server.id, clients=False)
 
 
 def _report(

@@ -22,10 +22,8 @@ from raycons.features.api.lifecycle import start_cluster
 from raycons.features.api.quorums import fit_members, parse_quorums
 from raycons.lab.bench.harness.hosts import HostReservation, despite_dying_nodes, naming_hosts
 from raycons.lab.bench.harness.reaper import remove_after_driver
-from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.harness.store_folders import store_folder
 from raycons.lab.bench.harness.unsupervised import start_members
-from raycons.lab.chaos.nodes import LocalNodes
 from raycons.lab.chaos.restarts import with_held_restarts
 from raycons.lab.variants.links import Links, RoundTrips, one_way_delays
 from raycons.lab.variants.replicas import replica_factory
@@ -39,6 +37,7 @@ from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
 from raycons.runtime.cluster.settings import ClusterSettings, Protocol, Storage, TransportKind
 from raycons.runtime.cluster.supervision.slow_disks import slow_sync_s
 from raycons.runtime.ray_internals import patches
+from raycons.runtime.system.own import with_variables
 
 START_TIMEOUT_S = MAKE_S + 30.0  # leaves the supervisor time to report a member that hangs
 MEMBER_START_TIMEOUT_S = 15.0  # all members may share a few busy cores
@@ -93,21 +92,19 @@ def private_ray() -> Iterator[None]:
     import ray
 
     os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")
-    other = os.environ.pop("RAY_ADDRESS", None)
     groups: list[int] = []
-    try:
-        with contextlib.ExitStack() as undo:
-            # A SIGTERM to the group would kill Ray, for which the cleanup would wait a minute.
-            patches.leave_process_group(undo, groups)
-            start_local_ray()
-        yield
-    finally:
-        ray.shutdown()
-        for group in groups:  # Ray's agents can outlive their raylet by a minute
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(group, signal.SIGKILL)
-        if other is not None:
-            os.environ["RAY_ADDRESS"] = other
+    with with_variables({"RAY_ADDRESS": None}):
+        try:
+            with contextlib.ExitStack() as undo:
+                # A SIGTERM to the group would kill Ray, for which the cleanup would wait a minute.
+                patches.leave_process_group(undo, groups)
+                start_local_ray()
+            yield
+        finally:
+            ray.shutdown()
+            for group in groups:  # Ray's agents can outlive their raylet by a minute
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(group, signal.SIGKILL)
 
 
 def join_ray_and_await_nodes() -> None:
@@ -135,13 +132,6 @@ def join_ray_and_await_nodes() -> None:
             f"not all {len(nodes)} Ray nodes became ready to run raycons: {why} If they cannot "
             "install packages, install raycons on them; `ray list nodes` lists the nodes"
         ) from error
-
-
-@contextlib.contextmanager
-def private_multi_node_ray(count: int = 3) -> Iterator[LocalNodes]:
-    """Start a local Ray with several nodes, which can be killed except for the first."""
-    with scratch_directory("nodes") as root, LocalNodes(root, count) as nodes:
-        yield nodes
 
 
 @contextlib.asynccontextmanager
@@ -252,8 +242,5 @@ async def _start_unsupervised(
 @contextlib.asynccontextmanager
 async def running_cluster(name: str) -> AsyncIterator[AsyncCluster]:
     """Connect to a running cluster, which stays unchanged."""
-    cluster = await aio.connect(name)
-    try:
+    async with await aio.connect(name) as cluster:
         yield cluster
-    finally:
-        await cluster.close()

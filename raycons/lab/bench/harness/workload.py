@@ -13,10 +13,12 @@ time. It only counts them, so its memory does not grow with the offered rate.
 """
 
 import asyncio
+import contextlib
 import math
 import time
 from array import array
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from typing import Any
 
 import msgspec
 import numpy as np
@@ -267,6 +269,18 @@ async def closed_loop(
         calls=np.append(load.calls, np.array(unserved, CALL)),
         failed=failed,
     )
+
+
+@contextlib.asynccontextmanager
+async def in_background(*clients: Coroutine[Any, Any, object]) -> AsyncIterator[None]:
+    """Run each client in a task, and cancel them at the end. Their errors are dropped."""
+    tasks = [asyncio.create_task(client) for client in clients]
+    try:
+        yield
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 async def _sleep_precisely(seconds: float) -> None:

@@ -70,7 +70,6 @@ class FramedConnection(asyncio.Protocol):
         self._transport.write(len(data).to_bytes(HEADER_BYTES, "little") + data)
 
     def close(self) -> None:
-        """Close the connection."""
         if self._transport is not None:
             self._transport.close()
 
@@ -239,7 +238,6 @@ class Writer:
         return done
 
     def close(self) -> None:
-        """Close the connection."""
         self._leader.close()
 
     def _flush(self) -> None:

@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Coroutine, Iterable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from itertools import pairwise
 from statistics import fmean
@@ -10,6 +10,7 @@ from typing import Any
 
 from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.client_processes import Workload, client_processes
+from raycons.lab.bench.harness.workload import in_background
 from raycons.lab.bench.keys.loads import write_load
 from raycons.lab.bench.options import BackgroundLoad
 from raycons.lab.bench.runs import Figures, Progress, Report, conditions, run_cases
@@ -84,7 +85,7 @@ async def _wait_until_queued(cluster: AsyncCluster, waiters: int) -> None:
 
 @asynccontextmanager
 async def _wait_for_lock(cluster: AsyncCluster, number: int) -> AsyncIterator[list[Any]]:
-    async with _run_in_background(cluster.lock(LOCK).acquire() for _ in range(number)):
+    async with in_background(*(cluster.lock(LOCK).acquire() for _ in range(number))):
         yield []
 
 
@@ -101,17 +102,8 @@ async def _watch_keys(cluster: AsyncCluster, number: int) -> AsyncIterator[list[
     kv = cluster.kv()
     watches = [kv.watch(key=f"bench/crowd/{os.getpid()}/{each}") for each in range(number)]
     await asyncio.gather(*(watch.begin() for watch in watches))
-    async with _run_in_background(watch.fetch() for watch in watches):
+    async with in_background(*(watch.fetch() for watch in watches)):
         yield []
-
-
-@asynccontextmanager
-async def _run_in_background(waits: Iterable[Coroutine[Any, Any, Any]]) -> AsyncIterator[None]:
-    tasks = [asyncio.create_task(wait) for wait in waits]
-    yield
-    for task in tasks:
-        task.cancel()
-    await asyncio.gather(*tasks, return_exceptions=True)
 
 
 WORKLOADS: dict[BackgroundLoad, Workload] = {

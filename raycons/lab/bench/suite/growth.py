@@ -11,9 +11,11 @@ from raycons.features.kv.handle import AsyncKv
 from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.workload import closed_loop
+from raycons.lab.bench.measures import percentile_ms
 from raycons.lab.bench.suite.plan import PlannedCase
-from raycons.lab.bench.suite.records import Case, Samples
+from raycons.lab.bench.suite.records import Samples
 from raycons.lab.bench.suite.runner import Measurement
+from raycons.lab.bench.suite.setups import Setup
 from raycons.lab.chaos.faults import POLL_INTERVAL_S, wait_until_healthy
 from raycons.runtime.cluster.status import ClusterStatus
 from raycons.runtime.member.ray_support.naming import NAMESPACE, member_name
@@ -42,7 +44,6 @@ class GrowthCase(PlannedCase, frozen=True, kw_only=True):
 
     @property
     def round_s(self) -> float:
-        """The approximate duration of a round."""
         return ROUND_OVERHEAD_S + self.entries / WRITES_PER_SECOND
 
 
@@ -57,13 +58,8 @@ def full() -> Iterator[GrowthCase]:
 def growth_case(along: str, *, keys: int, entries: int) -> GrowthCase:
     """A case with the name of the number that grows: "keys" or "entries"."""
     number = {"keys": keys, "entries": entries}[along]
-    case = Case(
-        name=f"growth-{number}-{along}",
-        family="growth",
-        subject="raycons, Raft",
-        parameters={along: number, "value_bytes": VALUE_BYTES},
-        durable="synced to the disks of 2 of 3 replicas",
-    )
+    parameters = {along: number, "value_bytes": VALUE_BYTES}
+    case = Setup(Shape(replicas=REPLICAS)).case(f"growth-{number}-{along}", "growth", parameters)
     return GrowthCase(case=case, most_rounds=3, keys=keys, entries=entries)
 
 
@@ -73,8 +69,7 @@ async def measure(planned: GrowthCase) -> Measurement:
         kv = cluster.kv()
         await _grow(kv, planned)
         figures = await _measure_idle(cluster)
-        quiet = await _write_latencies(kv, QUIET_S)
-        figures["p99_quiet_ms"] = _p99_ms(quiet)
+        figures["p99_quiet_ms"] = percentile_ms(await _write_latencies(kv, QUIET_S), 99)
         joining, catching_up = await _measure_join(cluster, kv)
         figures |= joining
         figures["restart_s"] = await _measure_restart(cluster)
@@ -124,7 +119,7 @@ async def _measure_join(
     joined, catch_up_s = await joining
     status = (await cluster.status()).replica(joined)
     together = np.concatenate(latencies)
-    figures = {"join_s": catch_up_s, "p99_joining_ms": _p99_ms(together)}
+    figures = {"join_s": catch_up_s, "p99_joining_ms": percentile_ms(together, 99)}
     if status is not None and status.last_snapshot_bytes:  # else the member only needed the log
         figures["snapshot_bytes"] = status.last_snapshot_bytes
     return figures, together
@@ -136,11 +131,12 @@ async def _measure_restart(cluster: AsyncCluster) -> float:
 
     before = await wait_until_healthy(cluster.status, REPLICAS + 1)
     victim = next(id for id in before.voters if id != before.leader)
+    incarnation = next(one.incarnation for one in before.replicas if one.id == victim)
     ray.kill(ray.get_actor(member_name(cluster.name, victim), NAMESPACE), no_restart=False)
     async with asyncio.timeout(TIMEOUT_S):
         while True:
             replica = (await cluster.status()).replica(victim)
-            if replica is not None and replica.incarnation > _incarnation(before, victim):
+            if replica is not None and replica.incarnation > incarnation:
                 return replica.opened_in_s
             await asyncio.sleep(POLL_INTERVAL_S)
 
@@ -156,14 +152,5 @@ async def _write_latencies(kv: AsyncKv[bytes], seconds: float) -> Samples:
     return load.latencies_s
 
 
-def _incarnation(status: ClusterStatus, id: int) -> int:
-    replica = status.replica(id)
-    return replica.incarnation if replica is not None else 0
-
-
 def _processor_s(status: ClusterStatus) -> float:
     return sum(replica.processor_s for replica in status.replicas)
-
-
-def _p99_ms(latencies_s: Samples) -> float:
-    return float(np.percentile(latencies_s, 99)) * 1e3

@@ -225,11 +225,10 @@ def download_results(dashboard: Dashboard, details: JobDetails, directory: Path)
     release wrote the results, and ClusterError if the job's host has left the cluster.
     """
     details = _measuring_job(dashboard, details)
-    driver = details.driver_info
-    if driver is None:
+    if details.driver_info is None:
         return False
-    place = PurePosixPath(RESULTS, driver.id)
-    node = _node_with_results(dashboard, driver.node_ip_address, str(place / SUITE))
+    place = PurePosixPath(RESULTS, details.driver_info.id)
+    node = _node_with_results(dashboard, details, str(place / SUITE))
     if node is None:
         return False
     _download_suite(dashboard, details, node, place, directory)
@@ -244,10 +243,8 @@ def download_saved_results(
     Returns the copies. Raises as `download_results`.
     """
     details = _measuring_job(dashboard, details)
-    if details.driver_info is None:
-        return []
     pattern = str(saved_results_folder(details.submission_id or "") / "*" / SUITE)
-    node = _node_with_results(dashboard, details.driver_info.node_ip_address, pattern)
+    node = _node_with_results(dashboard, details, pattern)
     if node is None:
         return []
     places = [PurePosixPath(name).parent for name in dashboard.files(node, pattern)]
@@ -273,10 +270,8 @@ def download_saved_files(dashboard: Dashboard, details: JobDetails, directory: P
 
     Raises BadArgument instead of replacing another file, and ClusterError as `download_results`.
     """
-    if details.driver_info is None:
-        return []
     pattern = str(saved_files_folder(details.submission_id or "") / "*")
-    node = _node_with_results(dashboard, details.driver_info.node_ip_address, pattern)
+    node = _node_with_results(dashboard, details, pattern)
     if node is None:
         return []
     files = {name: directory / PurePosixPath(name).name for name in dashboard.files(node, pattern)}
@@ -288,13 +283,15 @@ def download_saved_files(dashboard: Dashboard, details: JobDetails, directory: P
     return list(files.values())
 
 
-def _node_with_results(dashboard: Dashboard, address: str, pattern: str) -> str | None:
-    """The node at this address that has such files, if any.
+def _node_with_results(dashboard: Dashboard, details: JobDetails, pattern: str) -> str | None:
+    """The node on the job's host that has such files, if any.
 
     If a host has several nodes, a job may join any of them, but Ray only reports the one that
     started the job.
     """
-    nodes = dashboard.nodes(address)
+    if details.driver_info is None:
+        return None
+    nodes = dashboard.nodes(address := details.driver_info.node_ip_address)
     if not nodes:
         raise _fetch_error(f"Ray is no longer running at {address}, where the Ray job ran.")
     return next((node for node in nodes if dashboard.files(node, pattern)), None)

@@ -8,8 +8,8 @@ import numpy as np
 from raycons.aio import AsyncCluster
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.plan import PlannedCase
-from raycons.lab.bench.suite.records import Case
 from raycons.lab.bench.suite.runner import Measurement
+from raycons.lab.bench.suite.setups import Setup
 from raycons.lab.bench.work.maps import map_round
 
 # What a host with two cores takes.
@@ -27,7 +27,6 @@ class MapCase(PlannedCase, frozen=True, kw_only=True):
 
     @property
     def round_s(self) -> float:
-        """The approximate duration of a round."""
         both_s = 2 * self.unit_ms / 1e3 / SLOTS
         return ROUND_OVERHEAD_S + self.units * (1 / UNITS_PER_SECOND + both_s)
 
@@ -53,11 +52,6 @@ def full() -> Iterator[MapCase]:
 
 def map_case(units: int, unit_ms: int = 0) -> MapCase:
     """A case with so many units, each of which sleeps for this time."""
-    case = Case(
-        name=f"map-{units}-units-{unit_ms}-ms",
-        family="map",
-        subject="raycons, Raft",
-        parameters={"units": units, "unit_ms": unit_ms},
-        durable="synced to the disks of 2 of 3 replicas",
-    )
+    parameters = {"units": units, "unit_ms": unit_ms}
+    case = Setup(Shape()).case(f"map-{units}-units-{unit_ms}-ms", "map", parameters)
     return MapCase(case=case, most_rounds=3, shape=Shape(), units=units, unit_ms=unit_ms)

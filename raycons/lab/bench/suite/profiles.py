@@ -14,31 +14,16 @@ from raycons.lab.bench.suite.plan import Plan, PlannedCase
 
 def plan_of(profile: str) -> Plan:
     """The plan of a profile. Raises BadArgument for an unknown name."""
-    kinds: tuple[Iterable[PlannedCase], ...]
+    kinds: list[Iterable[PlannedCase]]
     match profile:
         case "smoke":
-            rounds, kinds = 1, (loads.smoke(),)
+            rounds, kinds = 1, [loads.smoke()]
         case "quick":
-            rounds = 3
-            kinds = (
-                loads.quick(),
-                elections.quick(),
-                watches.quick(),
-                maps.quick(),
-                peers.quick(),
-                blocking.quick(),
-            )
+            modules = loads, elections, watches, maps, peers, blocking
+            rounds, kinds = 3, [module.quick() for module in modules]
         case "full":
-            rounds = 5
-            kinds = (
-                loads.full(),
-                elections.full(),
-                growth.full(),
-                watches.full(),
-                maps.full(),
-                peers.full(),
-                blocking.full(),
-            )
+            all_modules = loads, elections, growth, watches, maps, peers, blocking
+            rounds, kinds = 5, [module.full() for module in all_modules]
         case _:
             raise BadArgument(
                 f"no profile {profile!r}; choose from smoke (seconds, to see whether everything "

@@ -369,7 +369,7 @@ class ResultStore:
         """Create the directory, or update the description of a resumed suite."""
         for directory in (self.path, self.path / "results", self.path / "samples"):
             directory.mkdir(parents=True, exist_ok=True)
-        _write_atomically(self.path / SUITE, msgspec.json.format(msgspec.json.encode(suite)))
+        _write_json(self.path / SUITE, suite)
 
     def suite(self) -> Suite | None:
         """The suite in the directory; None if there is none yet."""
@@ -433,7 +433,7 @@ class ResultStore:
                 # Arrays from before the first round belong to a result that the user has removed.
                 kept = self._arrays(folder, name) if newest else {}
                 _write_arrays(self.path / folder / f"{name}.npz", kept | {str(newest): array})
-        _write_atomically(self._result_file(name), msgspec.json.format(msgspec.json.encode(result)))
+        _write_json(self._result_file(name), result)
 
     def remove(self, name: str) -> None:
         """Delete the result of a case, and its arrays."""
@@ -508,7 +508,7 @@ def _write_arrays(file: Path, arrays: Mapping[str, Any]) -> None:
     part.replace(file)
 
 
-def _write_atomically(file: Path, content: bytes) -> None:
+def _write_json(file: Path, content: Suite | Result) -> None:
     part = file.with_suffix(".part")
-    part.write_bytes(content)
+    part.write_bytes(msgspec.json.format(msgspec.json.encode(content)))
     part.replace(file)

@@ -71,6 +71,9 @@ class Measurement(msgspec.Struct, frozen=True):
     seconds: float | None = None
 
 
+_STORED = [name for name in Round.__struct_fields__ if name in Measurement.__struct_fields__]
+
+
 class StandaloneCase(PlannedCase, frozen=True, kw_only=True):
     """A case that starts and stops everything that it needs."""
 
@@ -111,8 +114,11 @@ def begin_suite(
             f"{records.path} holds a suite with the profile {held.profile!r}, not "
             f"{plan.profile!r}: resume with that profile, or choose another directory"
         )
-    else:
-        _check_same(records, held, plan, environment)
+    elif change := next(_changes(records, held, plan, environment), None):
+        raise BadArgument(
+            f"{records.path} holds rounds measured under different conditions: {change}; new "
+            "rounds could not be compared with them: choose another directory"
+        )
     # The directory may hold other families, for example from `raycons bench elections`.
     cases = {**held.cases, **plan.by_family}
     suite = msgspec.structs.replace(held, profile=plan.profile, cases=cases)
@@ -176,7 +182,7 @@ async def run_rounds(
     records: ResultStore | MemoryStore,
     measure: Measure,
     *,
-    progress: Progress,
+    progress: Progress = lambda done, name: None,
     now: Now = utc_now,
     raises: bool = False,
 ) -> None:
@@ -206,20 +212,8 @@ async def run_rounds(
             measured = await measure(planned, number)
             taken = Round(
                 at_s=round(at_s, 3),
-                figures=measured.figures,
-                nodes=measured.nodes,
-                limited_by=measured.limited_by,
-                steps=measured.steps,
-                confirmed_rate=measured.confirmed_rate,
-                leader=measured.leader,
-                leader_changed=measured.leader_changed,
-                linearizable=measured.linearizable,
                 by_location=_by_location(planned.case, measured),
-                client_member=measured.client_member,
-                method=measured.method,
-                corrected=measured.corrected,
-                new_leader=measured.new_leader,
-                seconds=measured.seconds,
+                **{field: getattr(measured, field) for field in _STORED},
             )
             result = msgspec.structs.replace(result, violation=held.violation or measured.violation)
             records.save(
@@ -275,15 +269,6 @@ def _check_empty(records: ResultStore) -> None:
         raise BadArgument(
             f"{path} contains files that are not a suite ({strange.name}, ...): choose a new "
             "directory"
-        )
-
-
-def _check_same(records: ResultStore, held: Suite, plan: Plan, environment: Environment) -> None:
-    change = next(_changes(records, held, plan, environment), None)
-    if change is not None:
-        raise BadArgument(
-            f"{records.path} holds rounds measured under different conditions: {change}; new "
-            "rounds could not be compared with them: choose another directory"
         )
 
 

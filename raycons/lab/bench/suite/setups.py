@@ -2,7 +2,7 @@
 
 import warnings
 import zlib
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 
 import msgspec
@@ -15,6 +15,7 @@ from raycons.consensus.shapes import Majorities, shape_of
 from raycons.features.api.arguments import settings_of_start
 from raycons.lab.bench.harness.arena import Shape, throwaway_cluster
 from raycons.lab.bench.suite.plan import PlannedCase
+from raycons.lab.bench.suite.records import Case, Family
 from raycons.lab.variants.places import Places, place_members
 from raycons.lab.variants.rules import Rules
 from raycons.runtime.cluster.settings import ClusterSettings
@@ -52,6 +53,16 @@ class Setup(msgspec.Struct, frozen=True):
             jitter_ms=self.jitter_ms,
             sync_ms=self.sync_ms,
             supervised=supervised,
+        )
+
+    def case(self, name: str, family: Family, parameters: Mapping[str, str | int | float]) -> Case:
+        """The description of a measurement on this cluster."""
+        return Case(
+            name=name,
+            family=family,
+            subject=self.subject,
+            parameters=parameters,
+            durable=self.durable,
         )
 
     @property

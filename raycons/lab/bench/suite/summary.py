@@ -50,14 +50,8 @@ def summarize_suite(records: ResultStore) -> SuiteSummary:
             result = stored
         names = dict.fromkeys(name for taken in result.rounds for name in taken.figures)
         figures = {name: _spread(result, name) for name in names}
+        case, rounds = result.case, len(result.rounds)
         cases.append(
-            CaseSummary(
-                result.case.name,
-                len(result.rounds),
-                figures,
-                result.problem,
-                result.absent,
-                result.case.family,
-            )
+            CaseSummary(case.name, rounds, figures, result.problem, result.absent, case.family)
         )
     return SuiteSummary(str(records.path), suite.profile, tuple(cases))

@@ -7,8 +7,8 @@ from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.keys.watchers import measure_deliveries
 from raycons.lab.bench.suite.latencies import measurement
 from raycons.lab.bench.suite.plan import PlannedCase
-from raycons.lab.bench.suite.records import Case
 from raycons.lab.bench.suite.runner import Measurement
+from raycons.lab.bench.suite.setups import Setup
 
 PROCESSES = 10
 ROUND_OVERHEAD_S = 4.0  # to start and end the processes
@@ -25,12 +25,10 @@ class WatchCase(PlannedCase, frozen=True, kw_only=True):
 
     @property
     def settings(self) -> dict[str, int | float]:
-        """The duration of a round, as a setting."""
         return {"changes": self.changes}
 
     @property
     def round_s(self) -> float:
-        """The approximate duration of a round."""
         return ROUND_OVERHEAD_S + self.changes / CHANGES_PER_SECOND
 
     async def measure(self, cluster: AsyncCluster) -> Measurement:
@@ -52,13 +50,8 @@ def full() -> Iterator[WatchCase]:
 
 def watch_case(watchers: int, changes: int) -> WatchCase:
     """A case with this many watchers, evenly spread over processes."""
-    case = Case(
-        name=f"watch-{watchers}-watchers",
-        family="watch",
-        subject="raycons, Raft",
-        parameters={"watchers": watchers, "processes": PROCESSES},
-        durable="synced to the disks of 2 of 3 replicas",
-    )
+    parameters = {"watchers": watchers, "processes": PROCESSES}
+    case = Setup(Shape()).case(f"watch-{watchers}-watchers", "watch", parameters)
     return WatchCase(
         case=case, shape=Shape(), watchers=watchers, processes=PROCESSES, changes=changes
     )

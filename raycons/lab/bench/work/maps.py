@@ -16,6 +16,7 @@ import ray
 
 import raycons
 from raycons.aio import AsyncCluster
+from raycons.config import MIB
 from raycons.errors import ClusterError
 from raycons.features.autostart import NAMESPACE, ray_name
 from raycons.features.jobs.maps.running.coordinator import PROGRAM
@@ -28,7 +29,6 @@ from raycons.runtime.system.own import peak_bytes, reset_peak
 
 MAX_TASKS = 10_000  # more plain tasks are no faster, and would take minutes
 WARM_UP_S = 0.01  # for each unit that only starts a worker
-MIB = 1 << 20
 ROWS_PER_CALL = 500  # of a function that returns an array
 
 

@@ -165,10 +165,8 @@ def main() -> None:
                     run.send(job.failed_rows)
                 elif question == "uuid":
                     run.send(cluster.uuid)
-                else:
-                    from raycons.lab.chaos.transactions.cluster_process import (
-                        answer,  # needs psycopg
-                    )
+                else:  # this needs psycopg
+                    from raycons.lab.chaos.transactions.cluster_process import answer
 
                     run.send(answer(question, cluster))
 

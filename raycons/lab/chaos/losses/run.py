@@ -62,7 +62,7 @@ def run_losses(
     plan: LossPlan,
     *,
     scratch: Path,
-    progress: Callable[[int, str], None],
+    progress: Callable[[int, str], None] = lambda done, doing: None,
     databases: Sequence[Database] = (),
 ) -> LossReport:
     """Kill a job with its Ray, delete all disks, and run it again; then check its guarantees.

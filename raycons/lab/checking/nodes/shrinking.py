@@ -52,10 +52,8 @@ def shrink(steps: list[Step], attempt: Callable[[list[Step]], list[Step] | None]
 def _scattered_removals(steps: list[Step]) -> Iterator[list[Step]]:
     """Some steps can only be removed together, such as one timeout each of two candidates."""
     for index, (first, second) in enumerate(pairwise(steps)):  # ticks that add up
-        if first.action == "fire" and (first.member, first.handler) == (
-            second.member,
-            second.handler,
-        ):
+        is_same_timer = (first.member, first.handler) == (second.member, second.handler)
+        if first.action == "fire" and is_same_timer:
             both = replace(first, max_calls=first.max_calls + second.max_calls)
             yield [*steps[:index], both, *steps[index + 2 :]]
     for member in sorted({step.member for step in steps}):

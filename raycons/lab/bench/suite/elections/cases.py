@@ -49,7 +49,6 @@ class ElectionCase(ClusterCase, frozen=True, kw_only=True):
 
     @property
     def round_s(self) -> float:
-        """The approximate duration of a round."""
         start_s = NODES_START_S if self.fault == "node" else 0.0
         return start_s + self.trials * TRIAL_S[self.fault]
 
@@ -63,12 +62,10 @@ class EtcdElectionCase(PlannedCase, frozen=True, kw_only=True):
 
     @property
     def settings(self) -> dict[str, int | float]:
-        """The number of faults in a round, as a setting."""
         return {"trials": self.trials}
 
     @property
     def round_s(self) -> float:
-        """The approximate duration of a round."""
         return self.trials * ETCD_TRIAL_S
 
 
@@ -82,12 +79,10 @@ class FailoverCase(PlannedCase, frozen=True, kw_only=True):
 
     @property
     def settings(self) -> dict[str, int | float]:
-        """How long clients are measured, as settings."""
         return {"before_s": self.before_s, "after_s": self.after_s}
 
     @property
     def round_s(self) -> float:
-        """The approximate duration of a round."""
         return self.before_s + 2 * self.after_s + TRIAL_S[self.fault]
 
 
@@ -158,12 +153,7 @@ def etcd_case(fault: FaultKind, *, trials: int, least_ms: int = 0) -> EtcdElecti
 
 
 def failover_case(fault: FaultKind, **load: int) -> FailoverCase:
-    """One fault of the default cluster, recorded over time.
-
-    Args:
-        fault: what happens to the leader.
-        load: the parameters of the load, if it is not the usual one.
-    """
+    """One fault of the default cluster, recorded over time; `load` overrides its parameters."""
     case = _case("failover", fault, DEFAULT_SHAPE)
     load = {"clients": CLIENTS, "connections": CLIENTS, **load}
     case = msgspec.structs.replace(case, parameters={**case.parameters, **load})
@@ -180,10 +170,6 @@ def _scaled_timing(least_ms: int) -> RaftSettings:
 def _case(family: Family, fault: FaultKind, shape: Shape) -> Case:
     setup = Setup(shape)
     timeout_ms = setup.election_timeout_ms
-    return Case(
-        name=f"{family}-{fault}{setup.suffix}" + (f"-{timeout_ms}-ms" if shape.raft else ""),
-        family=family,
-        subject=setup.subject,
-        parameters={"fault": fault, "election_timeout_ms": timeout_ms, **setup.parameters},
-        durable=setup.durable,
-    )
+    name = f"{family}-{fault}{setup.suffix}" + (f"-{timeout_ms}-ms" if shape.raft else "")
+    parameters = {"fault": fault, "election_timeout_ms": timeout_ms, **setup.parameters}
+    return setup.case(name, family, parameters)

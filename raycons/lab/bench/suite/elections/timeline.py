@@ -8,6 +8,7 @@ from raycons.errors import ClusterError, RayconsError
 from raycons.lab.bench.availability.failover import TRIAL_TIMEOUT_S, Write
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.bench.harness.collector import collector_paused
+from raycons.lab.bench.harness.workload import in_background
 from raycons.lab.bench.suite.records import Samples
 from raycons.lab.bench.suite.runner import Measurement
 from raycons.runtime.member.clock import boottime
@@ -54,8 +55,7 @@ async def record_acknowledgements(
                     acknowledged.append(boottime() - begin)
                     served.set()
 
-    writing = [asyncio.create_task(client(number)) for number in range(clients)]
-    try:
+    async with in_background(*map(client, range(clients))):
         await asyncio.sleep(before_s / 2)
         fault = faults.make(await faults.wait_until_ready())
         await asyncio.sleep(before_s / 2)  # because a request for the status disturbs the members
@@ -74,10 +74,6 @@ async def record_acknowledgements(
             raise ClusterError.timed_out(
                 f"no write was acknowledged within {TRIAL_TIMEOUT_S:g} s after the fault ended"
             ) from None
-    finally:
-        for task in writing:
-            task.cancel()
-        await asyncio.gather(*writing, return_exceptions=True)
     return failover_measurement(np.array(acknowledged), fault_at_s)
 
 

@@ -20,7 +20,6 @@ from raycons.lab.bench.suite.records import (
     CONFIRMATION_FACTOR,
     NO_LOCATION,
     PER_CLIENT,
-    Case,
     Family,
 )
 from raycons.lab.bench.suite.setups import ClusterCase, Setup, compared_shapes
@@ -93,7 +92,6 @@ class LoadCase(ClusterCase, frozen=True, kw_only=True):
 
     @property
     def round_s(self) -> float:
-        """The approximate duration of a round."""
         short, long = (USUAL_SHORT_RUNS, USUAL_LONG_RUNS) if self.searches_rate else (1, 0)
         return (
             (short + CONFIRMATION_FACTOR * long) * self.seconds
@@ -181,16 +179,8 @@ def _full() -> Iterator[LoadCase]:
 def _rate_searches() -> Iterator[LoadCase]:
     for shape in (Shape(), *compared_shapes(3)):
         name = f"write-highest-rate{Setup(shape).suffix}"
-        case = _case(name, "rate", shape, "write", WRITE, DEFAULT_VALUE_BYTES, clients=0)
-        asked = {**case.parameters, "offered_per_second": AUTO}
-        yield LoadCase(
-            case=msgspec.structs.replace(case, parameters=asked),
-            shape=shape,
-            dedicated=Setup(shape),
-            most_rounds=3,
-            mix=WRITE,
-            value_bytes=DEFAULT_VALUE_BYTES,
-        )
+        search = _load(name, "rate", "write", WRITE, shape, offered_per_second=AUTO)
+        yield msgspec.structs.replace(_dedicated(search), most_rounds=3)
 
 
 def _over_actor_calls(operation: str) -> Iterator[LoadCase]:
@@ -221,79 +211,47 @@ def closed_loop_case(
     shape = shape or Shape()
     size = "" if value_bytes == DEFAULT_VALUE_BYTES else f"-{value_bytes}-bytes"
     name = f"{operation}-{clients}-clients{size}{Setup(shape).suffix}"
-    case = _case(
-        name, "throughput", shape, operation, SIMPLE_MIXES[operation], value_bytes, clients
-    )
-    if batching:
-        shared = {**case.parameters, "connections": 1}
-        case = msgspec.structs.replace(case, name=f"{name}-batching", parameters=shared)
-    return LoadCase(
-        case=case,
-        shape=shape,
-        mix=SIMPLE_MIXES[operation],
-        value_bytes=value_bytes,
-        clients=clients,
-        connections=1 if batching else clients,
-    )
+    mix = SIMPLE_MIXES[operation]
+    load = _load(name, "throughput", operation, mix, shape, value_bytes, clients)
+    return _varied(load, "batching", connections=1) if batching else load
 
 
 def multiprocess_case(processes: int) -> LoadCase:
     """Writes by clients that are spread evenly over several processes."""
     usual = closed_loop_case("write", clients=MULTIPROCESS_CLIENTS)
-    case = msgspec.structs.replace(
-        usual.case,
-        name=f"{usual.case.name}-{processes}-processes",
-        parameters={**usual.case.parameters, "processes": processes},
-    )
-    return msgspec.structs.replace(usual, case=case, processes=processes)
+    return _varied(usual, f"{processes}-processes", processes=processes)
 
 
 def ycsb_case(letter: str, mix: OperationMix) -> LoadCase:
     """The YCSB workload `letter`, with the distribution of keys in `mix`."""
-    shape = Shape()
-    return LoadCase(
-        case=_case(
-            f"ycsb-{letter}-{mix.distribution}",
-            "mix",
-            shape,
-            f"YCSB {letter.upper()}",
-            mix,
-            RECORD_BYTES,
-            DEFAULT_CLIENTS,
-        ),
-        shape=shape,
-        mix=mix,
-        value_bytes=RECORD_BYTES,
-        clients=DEFAULT_CLIENTS,
-    )
+    name, operation = f"ycsb-{letter}-{mix.distribution}", f"YCSB {letter.upper()}"
+    return _load(name, "mix", operation, mix, Shape(), RECORD_BYTES, DEFAULT_CLIENTS)
 
 
 def open_loop_case(operations_per_second: int) -> LoadCase:
     """Writes at a fixed rate."""
-    shape = Shape()
-    case = _case(
-        f"write-{operations_per_second}-per-second", "rate", shape, "write", WRITE,
-        DEFAULT_VALUE_BYTES, clients=0,
-    )  # fmt: skip
-    asked = {**case.parameters, "offered_per_second": operations_per_second}
-    return LoadCase(
-        case=msgspec.structs.replace(case, parameters=asked),
-        shape=shape,
-        mix=WRITE,
-        value_bytes=DEFAULT_VALUE_BYTES,
-        operations_per_second=operations_per_second,
-    )
+    name = f"write-{operations_per_second}-per-second"
+    load = _load(name, "rate", "write", WRITE, Shape(), offered_per_second=operations_per_second)
+    return msgspec.structs.replace(load, operations_per_second=operations_per_second)
 
 
-def _case(
+def _varied(load: LoadCase, suffix: str, **fields: int) -> LoadCase:
+    """The same load with other values of some fields, which its parameters and its name show."""
+    name, parameters = f"{load.case.name}-{suffix}", {**load.case.parameters, **fields}
+    case = msgspec.structs.replace(load.case, name=name, parameters=parameters)
+    return msgspec.structs.replace(load, case=case, **fields)
+
+
+def _load(
     name: str,
     family: Family,
-    shape: Shape,
     operation: str,
     mix: OperationMix,
-    value_bytes: int,
-    clients: int,
-) -> Case:
+    shape: Shape,
+    value_bytes: int = DEFAULT_VALUE_BYTES,
+    clients: int = 0,
+    **more_parameters: str | int,
+) -> LoadCase:
     setup = Setup(shape)
     parameters: dict[str, str | int | float] = {
         "operation": operation,
@@ -305,10 +263,11 @@ def _case(
     if clients:
         parameters["clients"] = clients
     parameters["connections"] = PER_CLIENT if clients else DEFAULT_CLIENTS
-    return Case(
-        name=name,
-        family=family,
-        subject=setup.subject,
-        parameters=parameters,
-        durable=setup.durable,
+    return LoadCase(
+        case=setup.case(name, family, parameters | more_parameters),
+        shape=shape,
+        mix=mix,
+        value_bytes=value_bytes,
+        clients=clients,
+        connections=clients or DEFAULT_CLIENTS,
     )

@@ -27,6 +27,7 @@ from raycons.lab.bench.harness.workload import (
     OpenLoopResult,
     Operation,
     closed_loop,
+    in_background,
     open_loop,
 )
 from raycons.lab.bench.suite.elections.timeline import PAUSE_S
@@ -99,7 +100,6 @@ class ClientProcess:
     def __init__(self, cluster: AsyncCluster | str) -> None:
         self._cluster = cluster
         self._opened = contextlib.AsyncExitStack()
-        self._background: list[asyncio.Task[None]] = []
 
     async def prepare(self, planned: LoadCase, number: int, count: int, seed: int) -> None:
         """Open the connections of process `number`, and draw operations on existing records."""
@@ -203,14 +203,10 @@ class ClientProcess:
 
         attempts = [partial(attempt, each) for each in self._operations]
         clients = map(client, itertools.islice(itertools.cycle(attempts), self._share.clients))
-        self._background = [asyncio.create_task(it) for it in ([at_rate()] if rate else clients)]
+        await self._opened.enter_async_context(in_background(*([at_rate()] if rate else clients)))
 
     async def close(self) -> None:
         """Stop the clients, and close their connections."""
-        tasks, self._background = self._background, []
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
         await self._opened.aclose()
 
 

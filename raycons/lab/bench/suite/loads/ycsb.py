@@ -49,14 +49,7 @@ CORE_WORKLOADS = {
     "e": OperationMix(scan=0.95, insert=0.05),
     "f": OperationMix(read=0.5, read_modify_write=0.5),
 }
-KINDS = (
-    "read",
-    "update",
-    "insert",
-    "scan",
-    "read_modify_write",
-    "lock",
-)  # `OperationSequence.kinds` has indices of these
+KINDS = ("read", "update", "insert", "scan", "read_modify_write", "lock")
 
 
 class OperationSequence(NamedTuple):

@@ -30,12 +30,10 @@ class ComparedCase(PlannedCase, frozen=True, kw_only=True):
 
     @property
     def settings(self) -> dict[str, int | float]:
-        """The duration of a round, as a setting."""
         return {"seconds": self.seconds, "warm_up_s": self.warm_up_s}
 
     @property
     def round_s(self) -> float:
-        """The approximate duration of a round."""
         return self.warm_up_s + self.seconds + ROUND_OVERHEAD_S
 
 

@@ -8,9 +8,8 @@ import msgspec
 
 from raycons.lab.bench.suite.peers.processes import ProcessGroup
 
-Change = Callable[
-    [bytes], Awaitable[object]
-]  # writes a value, and returns when all watches have it
+# Writes a value, and returns when all watches have it.
+Change = Callable[[bytes], Awaitable[object]]
 
 
 class Client(NamedTuple):

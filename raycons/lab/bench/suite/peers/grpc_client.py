@@ -67,7 +67,6 @@ class GrpcConnection(asyncio.Protocol):
         return answer
 
     def close(self) -> None:
-        """Close the connection."""
         self._transport.close()
 
     # --- callbacks of the loop --------------------------------------------------------------------

@@ -23,9 +23,7 @@ def find_program(name: str, package: str) -> str:
 
 
 def version(name: str, package: str) -> str:
-    """The version that a program prints; "" if it prints none. Raises the errors of
-    `find_program`.
-    """
+    """The version that a program prints; "" if it prints none. Raises as `find_program`."""
     return _version(find_program(name, package))
 
 

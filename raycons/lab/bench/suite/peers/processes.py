@@ -8,7 +8,6 @@ import subprocess
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from types import TracebackType
 from typing import Self
 
 from raycons.errors import ClusterError
@@ -31,12 +30,7 @@ class ProcessGroup:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         for process in self._running.values():
             process.kill()  # a graceful end would take longer, and the data is deleted anyway
         for process in self._running.values():
@@ -57,7 +51,7 @@ class ProcessGroup:
         """
         with self._log(name).open("wb") as log:
             self._running[name] = subprocess.Popen(
-                [*_command_prefix(self._niceness), *command],
+                [*command_prefix(self._niceness), *command],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
@@ -125,7 +119,7 @@ def free_ports(count: int) -> list[int]:
             one.close()
 
 
-def _command_prefix(niceness: int) -> list[str]:
+def command_prefix(niceness: int = 0) -> list[str]:
     """The prefix of a command that lowers its priority, and ends it if this process dies."""
     nice = ["nice", "-n", str(niceness)] if niceness > 0 else []
     bound = ["setpriv", "--pdeathsig", "KILL", "--"] if shutil.which("setpriv") else []

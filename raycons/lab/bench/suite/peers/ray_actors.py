@@ -24,11 +24,9 @@ class DictActor:
         self._values: dict[bytes, bytes] = {}
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Write."""
         self._values[key] = value
 
     def get(self, key: bytes) -> bytes | None:
-        """Read."""
         return self._values.get(key)
 
 

@@ -55,7 +55,6 @@ class Connection(asyncio.Protocol):
         return self._done
 
     def close(self) -> None:
-        """Close the connection."""
         self._transport.close()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

@@ -31,12 +31,10 @@ class Table(SyncObj):  # type: ignore[misc]  # it has no types
 
     @replicated  # type: ignore[untyped-decorator]
     def put(self, key: bytes, value: bytes) -> None:
-        """Write."""
         self._values[key] = value
 
     @replicated  # type: ignore[untyped-decorator]
     def get(self, key: bytes) -> bytes | None:
-        """Read."""
         return self._values.get(key)
 
 

@@ -55,7 +55,6 @@ class WatchStream(asyncio.Protocol):
         self._received = 0
 
     def close(self) -> None:
-        """Close the connection."""
         self._transport.close()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

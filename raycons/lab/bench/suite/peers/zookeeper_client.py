@@ -45,13 +45,10 @@ class Session(asyncio.Protocol):
 
     def get(self, path: bytes) -> asyncio.Future[bytes]:
         """Read a node, after this server has received all commits of the leader."""
-        self._request(
-            SYNC, _encode_buffer(path)
-        ).cancel()  # the answer has no content, and comes first
+        self._request(SYNC, _encode_buffer(path)).cancel()  # its answer is empty, and comes first
         return self._request(GET_DATA, _encode_buffer(path) + b"\0")
 
     def close(self) -> None:
-        """Close the connection."""
         self._transport.close()
 
     # --- callbacks of the loop --------------------------------------------------------------------
