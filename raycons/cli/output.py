@@ -119,6 +119,11 @@ def fields(report: object, title: str | None = None) -> Table:
     return table
 
 
+def right_aligned(*headings: str) -> list[Column]:
+    """Columns for numbers."""
+    return [Column(heading, justify="right") for heading in headings]
+
+
 def text(value: object) -> str:
     """The form of a value in a table.
 

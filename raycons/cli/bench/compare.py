@@ -13,13 +13,13 @@ from rich.table import Table
 
 from raycons.cli.bench.options import (
     BenchTarget,
-    cluster_options,
+    cluster_and_format,
     comma_separated,
-    rounds_option,
     time_and_size,
 )
 from raycons.cli.bench.running import run_benchmark, run_missing_rounds
-from raycons.cli.output import Format, emit, format_option
+from raycons.cli.output import Format, emit, right_aligned
+from raycons.cli.tools.options import count_option, path_option
 from raycons.errors import BadArgument
 from raycons.lab.bench.options import PEERS
 
@@ -55,15 +55,13 @@ if TYPE_CHECKING:
     "--processes. watch and page need --peers etcd: watch changes a key with 1,000 watches on 10 "
     "connections, and page reads 50,000 keys in pages of 500.",
 )
-@rounds_option(7)
-@click.option(
+@count_option("--rounds", 7)
+@path_option(
     "--out",
-    type=click.Path(path_type=Path),
     metavar="DIR",
     help="With --peers: save results and raw samples in this directory, for `raycons report`.",
 )
-@cluster_options
-@format_option
+@cluster_and_format
 def compare(
     peers: tuple[str, ...] | None,
     clients: tuple[int, ...] | None,
@@ -111,12 +109,13 @@ def compare(
 def _check_operation(
     operation: str | None, peers: tuple[str, ...] | None, processes: tuple[int, ...] | None
 ) -> None:
-    if operation == "watch" and (processes or not (peers and {*peers} <= {"gateway", "etcd"})):
+    is_etcd_alone = peers and {*peers} <= {"gateway", "etcd"} and not processes
+    if operation == "watch" and not is_etcd_alone:
         raise BadArgument(
             "--operation watch needs --peers etcd, and no other peer or --processes; `raycons bench"
             " watch` measures raycons's own watches"
         )
-    if operation == "page" and (processes or not (peers and {*peers} <= {"gateway", "etcd"})):
+    if operation == "page" and not is_etcd_alone:
         raise BadArgument("--operation page needs --peers etcd, and no other peer or --processes")
     if operation == "queue" and not processes:
         raise BadArgument(
@@ -180,9 +179,8 @@ def _compare_with_peers(plan: Plan, out: Path | None, form: Format) -> int:
 
 def _render_report(report: Mapping[str, Any]) -> RenderableType:
     title = "{clients} batching clients, median of {rounds} rounds (min, max)".format_map(report)
-    table = Table("", title=title)
-    for column in ("bound", f"raycons {report['operation']}s", "ratio"):
-        table.add_column(column, justify="right")
+    columns = right_aligned("bound", f"raycons {report['operation']}s", "ratio")
+    table = Table("", *columns, title=title)
     for name, figure, ratio in (
         ("operations/s", "operations_per_second", "throughput_ratio"),
         ("p50 ms", "p50_ms", "p50_ratio"),

@@ -4,25 +4,18 @@ from typing import Any
 
 import click
 
-from raycons.cli.bench.options import clients_option, cluster_options, rounds_option, time_and_size
+from raycons.cli.bench.options import clients_option, cluster_and_format, time_and_size
 from raycons.cli.bench.running import run_benchmark
-from raycons.cli.output import format_option
+from raycons.cli.tools.options import count_option
 from raycons.lab.bench.options import PROCESSES
 
 
 @click.command()
-@click.option("--clients", type=click.IntRange(min=1), default=1, show_default=True)
+@count_option("--clients", 1)
 @time_and_size
-@rounds_option(5)
-@click.option(
-    "--kills",
-    type=click.IntRange(min=0),
-    default=20,
-    show_default=True,
-    help="The number of holders to kill, one at a time.",
-)
-@cluster_options
-@format_option
+@count_option("--rounds", 5)
+@count_option("--kills", 20, "The number of holders to kill, one at a time.", least=0)
+@cluster_and_format
 def lock(**options: Any) -> None:
     """Measure uncontended locks and lock handover.
 
@@ -36,18 +29,11 @@ def lock(**options: Any) -> None:
 
 
 @click.command()
-@click.option("--watchers", type=click.IntRange(min=1), default=1000, show_default=True)
-@click.option("--processes", type=click.IntRange(min=1), default=10, show_default=True)
-@rounds_option(5)
-@click.option(
-    "--changes",
-    type=click.IntRange(min=1),
-    default=20,
-    show_default=True,
-    help="Changes per round, at ten per second.",
-)
-@cluster_options
-@format_option
+@count_option("--watchers", 1000)
+@count_option("--processes", 10)
+@count_option("--rounds", 5)
+@count_option("--changes", 20, "Changes per round, at ten per second.")
+@cluster_and_format
 def watch(**options: Any) -> None:
     """Measure how long a change takes to reach many watchers of a key.
 
@@ -60,17 +46,15 @@ def watch(**options: Any) -> None:
 
 @click.command()
 @click.argument("kind", type=click.Choice(list(PROCESSES)))
-@click.option("--members", type=click.IntRange(min=1), default=10_000, show_default=True)
-@click.option(
+@count_option("--members", 10_000)
+@count_option(
     "--processes",
-    type=click.IntRange(min=1),
     help="The number of processes to spread them over.  [default: 100 for leases, otherwise 10]",
 )
 @clients_option
 @time_and_size
-@rounds_option(3)
-@cluster_options
-@format_option
+@count_option("--rounds", 3)
+@cluster_and_format
 def crowd(kind: Any, processes: int | None, **options: Any) -> None:
     """Measure puts while other clients wait for one lock, hold leases, or watch keys.
 
@@ -83,20 +67,11 @@ def crowd(kind: Any, processes: int | None, **options: Any) -> None:
 
 
 @click.command()
-@click.option(
-    "--limit",
-    type=click.IntRange(min=1),
-    default=10_000,
-    show_default=True,
-    help="Permits per second.",
-)
-@click.option("--processes", type=click.IntRange(min=1), default=10, show_default=True)
-@click.option(
-    "--seconds", type=click.IntRange(min=1), default=5, show_default=True, help="Seconds per round."
-)
-@rounds_option(3)
-@cluster_options
-@format_option
+@count_option("--limit", 10_000, "Permits per second.")
+@count_option("--processes", 10)
+@count_option("--seconds", 5, "Seconds per round.")
+@count_option("--rounds", 3)
+@cluster_and_format
 def limiter(**options: Any) -> None:
     """Measure a rate limiter with many processes, and then with one.
 

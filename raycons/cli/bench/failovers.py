@@ -9,10 +9,11 @@ from msgspec.structs import replace
 from rich.console import RenderableType
 from rich.table import Table
 
-from raycons.cli.bench.options import BenchTarget, cluster_options, out_option
+from raycons.cli.bench.options import BenchTarget, cluster_and_format, out_option
 from raycons.cli.bench.running import on_cluster, progress
-from raycons.cli.output import Format, emit, fields, format_option
+from raycons.cli.output import Format, emit, fields, format_option, right_aligned
 from raycons.cli.tools.isolation import has_chosen_ray
+from raycons.cli.tools.options import count_option
 from raycons.errors import BadArgument
 from raycons.lab.bench.options import FAULTS
 
@@ -25,7 +26,7 @@ from raycons.lab.bench.options import FAULTS
     show_default=True,
     help="With node, the benchmark starts several Ray nodes and kills an entire one.",
 )
-@click.option("--trials", type=click.IntRange(min=1), default=20, show_default=True)
+@count_option("--trials", 20)
 @click.option(
     "--election-timeout-ms",
     type=click.IntRange(min=1),
@@ -39,8 +40,7 @@ from raycons.lab.bench.options import FAULTS
     help="Run the members and the client on separate virtual hosts, and alternate with etcd. "
     "Needs Linux, root and etcd.",
 )
-@cluster_options
-@format_option
+@cluster_and_format
 def failover(
     fault: Any,
     trials: int,
@@ -101,12 +101,10 @@ def _check_between_hosts(fault: str, timeout_ms: int | None, place: BenchTarget)
 
 
 @click.command()
-@click.option(
+@count_option(
     "--trials",
-    type=click.IntRange(min=1),
-    default=1000,
-    show_default=True,
-    help="Crashes per series. The 150-150 series uses a tenth as many, because its votes keep "
+    1000,
+    "Crashes per series. The 150-150 series uses a tenth as many, because its votes keep "
     "splitting.",
 )
 @out_option("Save results and samples in this directory, as a suite does.")
@@ -128,14 +126,13 @@ def elections(trials: int, out: str | None, form: Format) -> None:
 
 def _render_elections(report: Mapping[str, Any]) -> RenderableType:
     table = Table(
+        "timeouts",
+        "pre-vote",
+        *right_aligned("median", "mean", "p99", "worst"),
+        "Raft paper",
         title="Time from a leader's crash to the next leader's election, ms",
         caption=f"{report['given_up_after_ms']:,.0f}: no leader by then",
     )
-    table.add_column("timeouts")
-    table.add_column("pre-vote")
-    for column in ("median", "mean", "p99", "worst"):
-        table.add_column(column, justify="right")
-    table.add_column("Raft paper")
     words = {"min_ms": "always over", "p50_ms": "median", "mean_ms": "mean", "max_ms": "worst"}
     for series in report["series"]:
         published = ", ".join(

@@ -11,6 +11,7 @@ from rich.text import Text
 
 from raycons.cli.bench.options import chosen_grid, grid_option, hosts_option
 from raycons.cli.output import Format, emit, format_option, note
+from raycons.cli.tools.options import choice_option, path_option
 from raycons.errors import BadArgument, ClusterError
 from raycons.lab.bench.options import PROFILES
 
@@ -28,14 +29,11 @@ LAST_LINES = 10  # of a failed job's log, which Ray keeps whole
     show_default=True,
     help="The address of the Ray dashboard.",
 )
-@click.option("--profile", type=click.Choice(PROFILES), default="quick", show_default=True)
+@choice_option("--profile", PROFILES, "quick")
 @grid_option
 @hosts_option
-@click.option(
-    "--out",
-    type=click.Path(path_type=Path),
-    required=True,
-    help="A new directory for results, raw samples and the report.",
+@path_option(
+    "--out", required=True, help="A new directory for results, raw samples and the report."
 )
 @click.option("--job", metavar="ID", help="Follow this Ray job instead of starting a new one.")
 @format_option

@@ -5,22 +5,20 @@ from typing import Any
 
 import click
 
-from raycons.cli.bench.options import cluster_options, load_options
+from raycons.cli.bench.options import cluster_and_format, load_options
 from raycons.cli.bench.running import rows_table, run, run_benchmark
 from raycons.cli.output import Format, emit, fields, format_option
+from raycons.cli.tools.options import count_option
 
 
 @click.command()
 @load_options
-@click.option(
+@count_option(
     "--connections",
-    type=click.IntRange(min=1),
-    default=1,
-    show_default=True,
-    help="Spread the clients over this many connections. Each batches the requests of its clients.",
+    1,
+    "Spread the clients over this many connections. Each batches the requests of its clients.",
 )
-@cluster_options
-@format_option
+@cluster_and_format
 def write(**options: Any) -> None:
     """Measure durable puts from concurrent clients in one process."""
     from raycons.lab.bench.keys.loads import write_report
@@ -38,15 +36,8 @@ def write(**options: Any) -> None:
     help="How recent the results must be.",
 )
 @click.option("--max-lag", type=float, help="The maximum age of a session read, in seconds.")
-@click.option(
-    "--processes",
-    type=click.IntRange(min=1),
-    default=1,
-    show_default=True,
-    help="Spread the clients over this many processes.",
-)
-@cluster_options
-@format_option
+@count_option("--processes", 1, "Spread the clients over this many processes.")
+@cluster_and_format
 def read(**options: Any) -> None:
     """Measure gets from concurrent clients."""
     from raycons.lab.bench.keys.loads import read_report
@@ -69,7 +60,7 @@ def bound(form: Format, **options: Any) -> None:
 
 
 @click.command()
-@click.option("--keys", type=click.IntRange(min=1), default=1_000_000, show_default=True)
+@count_option("--keys", 1_000_000)
 @click.option(
     "--puts",
     type=click.IntRange(1, 100_000),
@@ -77,8 +68,7 @@ def bound(form: Format, **options: Any) -> None:
     show_default=True,
     help="The size of the transaction.",
 )
-@cluster_options
-@format_option
+@cluster_and_format
 def large(**options: Any) -> None:
     """Measure how large requests affect concurrent writes.
 

@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, cast
 
 import click
 
+from raycons.cli.output import format_option
 from raycons.cli.session import quorums_option, roles_option
+from raycons.cli.tools.options import Decorator, choice_option, count_option, positive_option
 from raycons.config import PROTOCOLS
 from raycons.lab.bench.options import STORAGES, TRANSPORTS
 
@@ -27,8 +29,8 @@ class BenchTarget(NamedTuple):
     shape: Shape
 
 
-def _options[F: Callable[..., Any]](*options: Callable[[F], F]) -> Callable[[F], F]:
-    def decorate(command: F) -> F:
+def _options(*options: Decorator) -> Decorator:
+    def decorate(command: Any) -> Any:
         for option in reversed(options):
             command = option(command)
         return command
@@ -39,16 +41,17 @@ def _options[F: Callable[..., Any]](*options: Callable[[F], F]) -> Callable[[F],
 _cluster_options = _options(
     click.option("--name", help="Use this running cluster instead of a temporary one."),
     click.option("--replicas", default=3, show_default=True),
-    click.option("--storage", type=click.Choice(STORAGES), default="disk", show_default=True),
-    click.option("--protocol", type=click.Choice(PROTOCOLS), default="raft", show_default=True),
+    choice_option("--storage", STORAGES, "disk"),
+    choice_option("--protocol", PROTOCOLS, "raft"),
     quorums_option,
     roles_option,
-    click.option("--transport", type=click.Choice(TRANSPORTS), default="tcp", show_default=True),
+    choice_option("--transport", TRANSPORTS, "tcp"),
+    format_option,
 )
 
 
-def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Options that select the cluster; the command gets them as `place`."""
+def cluster_and_format(command: Callable[..., Any]) -> Any:
+    """The options that select the cluster, which the command gets as `place`, and --format."""
 
     @functools.wraps(command)
     def with_place(*, name: str | None, quorums: str | None, **options: Any) -> Any:
@@ -60,28 +63,15 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return _cluster_options(with_place)
 
 
-def seconds_option(default: float, help: str) -> Callable[[Any], Any]:
-    """The option --seconds."""
-    positive = click.FloatRange(min=0, min_open=True)
-    return click.option("--seconds", type=positive, default=default, show_default=True, help=help)
-
-
-def rounds_option(default: int) -> Callable[[Any], Any]:
-    """The option --rounds."""
-    return click.option("--rounds", type=click.IntRange(min=1), default=default, show_default=True)
-
-
-def out_option(help: str) -> Callable[[Any], Any]:
+def out_option(help: str) -> Decorator:
     """The option --out, for the directory of a suite."""
     return click.option("--out", type=click.Path(file_okay=False), metavar="DIR", help=help)
 
 
-clients_option = click.option(
-    "--clients", type=click.IntRange(min=1), default=64, show_default=True
-)
+clients_option = count_option("--clients", 64)
 time_and_size = _options(
-    seconds_option(5.0, "The duration of the measurement, after a warm-up."),
-    click.option("--value-bytes", type=click.IntRange(min=0), default=64, show_default=True),
+    positive_option("--seconds", 5.0, "The duration of the measurement, after a warm-up."),
+    count_option("--value-bytes", 64, least=0),
 )
 load_options = _options(clients_option, time_and_size)
 
@@ -92,9 +82,8 @@ grid_option = click.option(
     metavar="FILE",
     help="Measure this grid instead of a profile: TOML with the arguments of raycons.lab.sweep.",
 )
-hosts_option = click.option(
+hosts_option = count_option(
     "--hosts",
-    type=click.IntRange(min=1),
     help="Wait for this many Ray nodes, not counting spot nodes. An autoscaler adds the missing "
     "ones. Overrides a grid's hosts.",
 )

@@ -9,9 +9,10 @@ import click
 from msgspec.structs import replace
 from rich.table import Table
 
-from raycons.cli.bench.options import BenchTarget, cluster_options, out_option, seconds_option
+from raycons.cli.bench.options import BenchTarget, cluster_and_format, out_option
 from raycons.cli.bench.running import on_cluster
-from raycons.cli.output import Format, emit, format_option, note
+from raycons.cli.output import Format, emit, note
+from raycons.cli.tools.options import positive_option
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -20,25 +21,14 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@seconds_option(4.0, "The duration of the partition.")
-@click.option(
-    "--rate",
-    type=click.FloatRange(min=0, min_open=True),
-    default=40.0,
-    show_default=True,
-    help="Requests per second per client. There is one client for each level and side.",
+@positive_option("--seconds", 4.0, "The duration of the partition.")
+@positive_option(
+    "--rate", 40.0, "Requests per second per client. There is one client for each level and side."
 )
-@click.option(
-    "--max-lag",
-    type=click.FloatRange(min=0, min_open=True),
-    default=1.0,
-    show_default=True,
-    help="The maximum age for bounded-staleness reads, in seconds.",
-)
+@positive_option("--max-lag", 1.0, "The maximum age for bounded-staleness reads, in seconds.")
 @click.option("--keep-leader", is_flag=True, help="Isolate a follower instead of the leader.")
 @out_option("Save all requests in this directory, for `raycons report DIR`.")
-@cluster_options
-@format_option
+@cluster_and_format
 def cap(
     seconds: float,
     rate: float,

@@ -9,10 +9,11 @@ import click
 import msgspec
 from rich.table import Table
 
-from raycons.cli.bench.options import BenchTarget, cluster_options, rounds_option
+from raycons.cli.bench.options import BenchTarget, cluster_and_format
 from raycons.cli.bench.running import progress, rows_table, run_benchmark
 from raycons.cli.output import Format, emit, format_option, text
 from raycons.cli.tools.isolation import has_chosen_ray
+from raycons.cli.tools.options import count_option
 from raycons.errors import BadArgument
 
 CASES = (
@@ -28,7 +29,7 @@ CASES = (
     default="tasks",
     show_default=True,
 )
-@click.option("--units", type=click.IntRange(min=1), help="The default depends on --job.")
+@count_option("--units", help="The default depends on --job.")
 @click.option(
     "--unit-ms",
     type=click.FloatRange(min=0),
@@ -50,9 +51,8 @@ CASES = (
     is_flag=True,
     help="Add Ray Data with its default Parquet reader to --job files.",
 )
-@rounds_option(5)
-@cluster_options
-@format_option
+@count_option("--rounds", 5)
+@cluster_and_format
 def parallel_map(
     *,
     job: str,
@@ -100,14 +100,8 @@ def parallel_map(
                 "--job files starts and kills its own Ray instances and clusters: omit the "
                 "options that select one"
             )
-        _compare_files(
-            case or CASES[0],
-            units,
-            minio=minio,
-            alone=alone,
-            default_reader=default_reader,
-            **options,
-        )
+        systems = _file_systems(alone=alone, default_reader=default_reader)
+        _compare_files(case or CASES[0], systems, units, minio=minio, **options)
         return
     if default_reader:
         raise click.UsageError(f"--default-reader is for --job files, not for {job}")
@@ -134,28 +128,26 @@ def _job_table(report: Mapping[str, Any]) -> Table:
     )
 
 
-def _compare_files(
-    case: str,
-    rows: int | None,
-    rounds: int,
-    form: Format,
-    *,
-    minio: bool,
-    alone: bool,
-    default_reader: bool,
-) -> None:
-    """Run one case of --job files, and print its report."""
+def _file_systems(*, alone: bool, default_reader: bool) -> tuple[Any, ...]:
+    """The systems that --job files compares. Raises BadArgument if a package is missing."""
     if not all(map(find_spec, ("pyarrow", "pandas"))):
         raise BadArgument("--job files needs more packages: pip install 'raycons[data]' pandas")
-    from raycons.lab.bench.files.measuring import files_report
     from raycons.lab.bench.files.program import DEFAULT_READER, SYSTEMS
+
+    return (SYSTEMS[:1] if alone else SYSTEMS) + (DEFAULT_READER,) * default_reader
+
+
+def _compare_files(
+    case: str, systems: tuple[Any, ...], rows: int | None, rounds: int, form: Format, *, minio: bool
+) -> None:
+    """Run one case of --job files, and print its report."""
+    from raycons.lab.bench.files.measuring import files_report
+    from raycons.lab.bench.files.program import DEFAULT_READER
     from raycons.lab.bench.files.situations import ROWS, observe_situations
     from raycons.lab.bench.files.utilization import measure_utilization
 
-    systems = SYSTEMS[:1] if alone else SYSTEMS
-    systems += (DEFAULT_READER,) * default_reader
     if case == "busy":
-        if minio or default_reader:
+        if minio or DEFAULT_READER in systems:
             raise click.UsageError(
                 "--case busy uses local text files: omit --minio and --default-reader"
             )
@@ -186,10 +178,9 @@ def _files_table(title: str, found: object) -> Table:
 
 
 @click.command()
-@click.option("--calls", type=click.IntRange(min=1), default=1000, show_default=True)
-@rounds_option(5)
-@cluster_options
-@format_option
+@count_option("--calls", 1000)
+@count_option("--rounds", 5)
+@cluster_and_format
 def actor(**options: Any) -> None:
     """Compare a durable actor with a plain Ray actor, and kill both.
 
@@ -202,19 +193,12 @@ def actor(**options: Any) -> None:
 
 
 @click.command()
-@click.option("--workers", type=click.IntRange(min=1), default=8, show_default=True)
-@click.option(
-    "--batch",
-    type=click.IntRange(min=1),
-    default=32,
-    show_default=True,
-    help="How many items a worker takes at once.",
-)
-@click.option("--items", type=click.IntRange(min=1), default=20_000, show_default=True)
-@click.option("--value-bytes", type=click.IntRange(min=0), default=64, show_default=True)
-@rounds_option(5)
-@cluster_options
-@format_option
+@count_option("--workers", 8)
+@count_option("--batch", 32, "How many items a worker takes at once.")
+@count_option("--items", 20_000)
+@count_option("--value-bytes", 64, least=0)
+@count_option("--rounds", 5)
+@cluster_and_format
 def queue(**options: Any) -> None:
     """Measure a queue while worker processes take and complete its items."""
     from raycons.lab.bench.work.queues import queue_report
@@ -223,7 +207,7 @@ def queue(**options: Any) -> None:
 
 
 @click.command()
-@rounds_option(5)
+@count_option("--rounds", 5)
 @format_option
 def start(**options: Any) -> None:
     """Time new programs and tasks from their first import to their first result."""

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from rich.console import RenderableType
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
-from rich.table import Column, Table
+from rich.table import Table
 
 from raycons.cli.bench.options import BenchTarget
-from raycons.cli.output import Format, emit, fields, note, stderr, text
+from raycons.cli.output import Format, emit, fields, note, right_aligned, stderr, text
 from raycons.cli.tools.isolation import has_chosen_ray
 from raycons.errors import BadArgument
 
@@ -54,11 +54,8 @@ def on_cluster[T](place: BenchTarget, measure: Callable[[AsyncCluster], Awaitabl
 
     name, shape = place
 
-    def arena() -> contextlib.AbstractAsyncContextManager[AsyncCluster]:
-        return throwaway_cluster(shape) if name is None else running_cluster(name)
-
     async def main() -> T:
-        async with arena() as cluster:
+        async with throwaway_cluster(shape) if name is None else running_cluster(name) as cluster:
             await open_session(cluster)
             return await measure(cluster)
 
@@ -134,7 +131,7 @@ def progress(steps: str) -> Iterator[Callable[[int, int], None]]:
 
 def rows_table(first: str, columns: Sequence[str], rows: object, **options: Any) -> Table:
     """A table with one column for each field of the rows, under these headings."""
-    table = Table(first, *(Column(each, justify="right") for each in columns), **options)
+    table = Table(first, *right_aligned(*columns), **options)
     for row in msgspec.to_builtins(rows):
         table.add_row(*map(text, row.values()))
     return table

@@ -5,16 +5,11 @@ from typing import Any
 import click
 from rich.table import Table
 
-from raycons.cli.bench.options import (
-    BenchTarget,
-    cluster_options,
-    comma_separated,
-    rounds_option,
-    seconds_option,
-)
+from raycons.cli.bench.options import BenchTarget, cluster_and_format, comma_separated
 from raycons.cli.bench.running import rows_table, run_benchmark
 from raycons.cli.dashboard import check_extra
 from raycons.cli.output import Format, emit, fields, format_option, note
+from raycons.cli.tools.options import count_option, positive_option
 
 PARTS = ("cost", "lag", "continuing", "repeated")  # of `archive`
 
@@ -27,10 +22,9 @@ PARTS = ("cost", "lag", "continuing", "repeated")  # of `archive`
     show_default=True,
     help="One or more numbers, separated by commas.",
 )
-@seconds_option(0.25, "The duration of each measurement.")
-@rounds_option(40)
-@cluster_options
-@format_option
+@positive_option("--seconds", 0.25, "The duration of each measurement.")
+@count_option("--rounds", 40)
+@cluster_and_format
 def transactions(**options: Any) -> None:
     """Compare transactions with plain two-phase commit.
 
@@ -55,13 +49,12 @@ def transactions(**options: Any) -> None:
 
 
 @click.command()
-@click.option(
+@count_option(
     "--units",
-    type=click.IntRange(min=10),
-    default=1_000_000,
-    show_default=True,
-    help="The number of units in the job, of which a tenth fail. The benchmark also creates as "
+    1_000_000,
+    "The number of units in the job, of which a tenth fail. The benchmark also creates as "
     "many keys, half as many items, and one queue per 500 units.",
+    least=10,
 )
 @click.option(
     "--seconds",
@@ -70,9 +63,8 @@ def transactions(**options: Any) -> None:
     show_default=True,
     help="Seconds per load.",
 )
-@rounds_option(60)
-@cluster_options
-@format_option
+@count_option("--rounds", 60)
+@cluster_and_format
 def dashboard(place: BenchTarget, **options: Any) -> None:
     """Measure the dashboard's response times and its effect on writes.
 
@@ -95,21 +87,13 @@ def dashboard(place: BenchTarget, **options: Any) -> None:
     multiple=True,
     help="Measure this part; may be repeated.  [default: all]",
 )
-@rounds_option(5)
-@seconds_option(3.0, "How long to write in each round.")
-@click.option(
-    "--units",
-    type=click.IntRange(min=1),
-    default=50_000,
-    show_default=True,
-    help="The number of units per job.",
-)
-@click.option(
+@count_option("--rounds", 5)
+@positive_option("--seconds", 3.0, "How long to write in each round.")
+@count_option("--units", 50_000, "The number of units per job.")
+@count_option(
     "--size-mib",
-    type=click.IntRange(min=1),
-    default=1024,
-    show_default=True,
-    help="The size of the cluster to recover; needs ten times as much free disk space.",
+    1024,
+    "The size of the cluster to recover; needs ten times as much free disk space.",
 )
 @format_option
 def archive(

@@ -9,16 +9,16 @@ import msgspec
 from raycons.cli.bench.options import chosen_grid, grid_option, hosts_option
 from raycons.cli.bench.running import run_missing_rounds
 from raycons.cli.output import Format, emit, format_option, note
+from raycons.cli.tools.options import choice_option, path_option
 from raycons.lab.bench.options import FAMILIES, PROFILES
 
 
 @click.command()
-@click.option("--profile", type=click.Choice(PROFILES), default="quick", show_default=True)
+@choice_option("--profile", PROFILES, "quick")
 @grid_option
 @hosts_option
-@click.option(
+@path_option(
     "--out",
-    type=click.Path(path_type=Path),
     help="A new directory for results and raw samples, or the directory of an interrupted run. In "
     "a Ray job, it defaults to one next to Ray's logs.",
 )

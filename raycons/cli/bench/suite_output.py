@@ -28,11 +28,6 @@ COLUMNS = {"operations_per_second": "operations/s", "p50_ms": "p50 ms", "p99_ms"
 ELECTION_COLUMNS = {"p50_ms": "failover p50 ms", "max_ms": "failover max ms"}
 
 
-def suite_progress(total: int) -> contextlib.AbstractContextManager[ShowStep]:
-    """Show progress and the remaining time on stderr."""
-    return progress_bar(total, stderr)
-
-
 @contextlib.contextmanager
 def job_progress() -> Iterator[Callable[[str], None]]:
     """Show the progress of a Ray job; yields the function to call with new log lines."""
@@ -42,7 +37,7 @@ def job_progress() -> Iterator[Callable[[str], None]]:
         def show(log: str) -> None:
             nonlocal progress
             for step, total, name, left in STEP.findall(log):
-                progress = progress or stack.enter_context(suite_progress(int(total)))
+                progress = progress or stack.enter_context(progress_bar(int(total), stderr))
                 progress(int(step) - 1, name, left)
 
         yield show

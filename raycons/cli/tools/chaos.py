@@ -6,22 +6,24 @@ import contextlib
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import click
+import msgspec
 from rich.console import Group, RenderableType
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
 from raycons.charts.saving import check_file_name, save_picture
-from raycons.cli.output import Format, Text, check_directory, emit, format_option, stderr
-from raycons.cli.session import configure_ray, quorums_option, roles_option
+from raycons.cli.bench.options import BenchTarget, cluster_and_format
+from raycons.cli.output import Format, check_directory, emit, fields, right_aligned, stderr
+from raycons.cli.session import configure_ray
 from raycons.cli.tools import chaos_losses
 from raycons.cli.tools.isolation import chosen_address, has_chosen_ray, isolated_command, ray_option
-from raycons.cli.tools.proofs import proof_table
-from raycons.config import PROTOCOLS, WITH_A_LOG
+from raycons.cli.tools.options import count_option, path_option, positive_option
+from raycons.cli.tools.proofs import NOTHING_LOST, outcome_counts, proof_table, verdict_line
+from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument
-from raycons.lab.bench.options import STORAGES, TRANSPORTS
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
@@ -33,12 +35,8 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.option(
-    "--minutes",
-    type=click.FloatRange(min=0, min_open=True),
-    default=1.0,
-    show_default=True,
-    help="How long to inject faults; the last round always runs to completion.",
+@positive_option(
+    "--minutes", 1.0, "How long to inject faults; the last round always runs to completion."
 )
 @click.option(
     "--faults",
@@ -47,9 +45,8 @@ if TYPE_CHECKING:
     help="Inject only these kinds of fault (see docs/internals/verification.md). Defaults to all "
     "that apply.",
 )
-@click.option(
+@count_option(
     "--losses",
-    type=click.IntRange(min=1),
     help="With --faults everything, instead of --minutes: how many times a job loses Ray and all "
     f"disks, and resumes from its archive.  [default: {chaos_losses.LOSSES}]",
 )
@@ -71,9 +68,7 @@ if TYPE_CHECKING:
     is_flag=True,
     help="Send the load through the etcd protocol, and also kill its gateways.",
 )
-@click.option("--name", help="Use this running cluster instead of a temporary one.")
 @ray_option
-@click.option("--replicas", default=3, show_default=True)
 @click.option(
     "--nodes",
     type=click.IntRange(2, 9),
@@ -85,11 +80,6 @@ if TYPE_CHECKING:
     help="Simulate this many hosts with network namespaces, with a Ray node on each, and "
     "partition them too (needs Linux, root and iptables); not with --name or --nodes.",
 )
-@click.option("--storage", type=click.Choice(STORAGES), default="disk", show_default=True)
-@click.option("--protocol", type=click.Choice(PROTOCOLS), default="raft", show_default=True)
-@quorums_option
-@roles_option
-@click.option("--transport", type=click.Choice(TRANSPORTS), default="tcp", show_default=True)
 @click.option(
     "--ray-failures",
     "failing",
@@ -98,13 +88,9 @@ if TYPE_CHECKING:
     show_default=True,
     help="Percentage of Ray's actor calls that fail in each of three ways; not with --name.",
 )
-@click.option(
-    "--picture",
-    type=click.Path(path_type=Path),
-    help="Write a chart of the run to this .svg, .png or .pdf file.",
-)
-@format_option
+@path_option("--picture", help="Write a chart of the run to this .svg, .png or .pdf file.")
 @isolated_command
+@cluster_and_format
 def chaos(
     minutes: float,
     kinds: str | None,
@@ -113,17 +99,11 @@ def chaos(
     seed: int,
     transactions: bool,
     etcd: bool,
-    name: str | None,
-    replicas: int,
     nodes: int | None,
     hosts: int | None,
-    storage: Any,
-    protocol: Any,
-    quorums: str | None,
-    roles: Any,
-    transport: Any,
     failing: int,
     picture: Path | None,
+    place: BenchTarget,
     form: Format,
 ) -> int:
     """Inject faults into a cluster under load.
@@ -136,18 +116,15 @@ def chaos(
     end. That cluster's members are killed or paused only if they run on this host, and disconnected
     only if it was started with --fault-injection.
     """
+    name, shape = place.name, msgspec.structs.replace(place.shape, fault_injection=True)
     others = {"name": name, "nodes": nodes, "hosts": hosts, "picture": picture, "etcd": etcd}
     others |= {"ray-failures": failing, "ray": chosen_address()}
     configure_ray()
-    from raycons.lab.bench.harness.arena import Shape
-
-    shape = Shape(replicas, storage, protocol, transport, fault_injection=True, roles=roles)
-    shape = shape.with_quorums(quorums)
     chosen = ("replicas", "protocol", "transport", "quorums", "roles")
     settings = {field: getattr(shape, field) for field in chosen}
     if losses or minio or chaos_losses.FAULT in (kinds or "").split(","):
-        chaos_losses.check_options(kinds, protocol, others)
-        settings["storage"] = storage
+        chaos_losses.check_options(kinds, shape.protocol, others)
+        settings["storage"] = shape.storage
         lost = chaos_losses.run(
             losses or chaos_losses.LOSSES, seed, settings, transfers=transactions, minio=minio
         )
@@ -156,7 +133,7 @@ def chaos(
     if transactions:
         from raycons.cli.tools import chaos_transactions
 
-        chaos_transactions.check_options(storage, protocol, others)
+        chaos_transactions.check_options(shape.storage, shape.protocol, others)
         plan = _plan(minutes, kinds, seed, failing)
         with _progress(plan) as progress:
             result = chaos_transactions.run(plan, settings, progress)
@@ -170,9 +147,10 @@ def chaos(
         raise BadArgument("--ray-failures works only in a Ray instance that this command starts")
     if chosen_ray and nodes is not None:
         raise BadArgument("--nodes works only in a Ray instance that this command starts")
-    _check_hosts(hosts, chosen_ray=chosen_ray, with_nodes=nodes is not None)
+    if hosts is not None:
+        _check_hosts(has_other_ray=chosen_ray or nodes is not None)
     if etcd:
-        _check_etcd(protocol)
+        _check_etcd(shape.protocol)
     import uvloop
 
     from raycons.lab.chaos.kinds import check_names
@@ -208,17 +186,14 @@ def _check_etcd(protocol: str) -> None:
     check_grpc()
 
 
-def _check_hosts(hosts: int | None, *, chosen_ray: bool, with_nodes: bool) -> None:
+def _check_hosts(*, has_other_ray: bool) -> None:
     from raycons.lab.chaos.namespaces import missing_requirement
 
-    if hosts is None:
-        return
-    if chosen_ray or with_nodes:
+    if has_other_ray:
         raise BadArgument(
             "--hosts starts its own Ray instance, so it cannot be used with --name or --nodes"
         )
-    reason = missing_requirement()
-    if reason:
+    if reason := missing_requirement():
         raise BadArgument(f"--hosts: {reason}")
 
 
@@ -255,8 +230,6 @@ async def _run(
     ground: _FaultTargets,
     progress: Callable[[float, str], None],
 ) -> ChaosReport:
-    import msgspec
-
     from raycons.lab.bench.harness.arena import running_cluster, throwaway_cluster
     from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
     from raycons.lab.chaos.gateways import open_gateways
@@ -298,42 +271,25 @@ def _progress(plan: ChaosPlan) -> Iterator[Callable[[float, str], None]]:
 
 
 def _table(report: ChaosReport) -> RenderableType:
-    measured = Table(
-        title=f"{report.protocol}: {report.replicas} members on {report.storage} over "
+    title = (
+        f"{report.protocol}: {report.replicas} members on {report.storage} over "
         f"{report.transport}, {report.rounds} rounds of faults in {report.seconds:.0f} s, "
-        f"seed {report.seed}" + (", through etcd's protocol" if report.etcd else ""),
-        title_justify="left",
-        show_header=False,
+        f"seed {report.seed}" + (", through etcd's protocol" if report.etcd else "")
     )
-    measured.add_column(style="cyan")
-    measured.add_column(justify="right")
-    measured.add_row("seconds with an acknowledged write", f"{report.available:.1%}")
-    measured.add_row("longest time without one", f"{report.longest_silence_ms:,.0f} ms")
-    measured.add_row(
-        "writes",
-        f"{report.acknowledged:,} acknowledged, {report.unknown:,} unknown, "
-        f"{report.refused:,} refused",
-    )
-    verdict = (
-        Text("Verdict: nothing lost or repeated, all replicas equal, linearizable", "bold green")
-        if report.verdict
-        else Text("Verdict: a check failed", "bold red")
-    )
-    return Group(measured, _faults_table(report), proof_table(report.proofs), verdict)
+    measured = {
+        "seconds with an acknowledged write": f"{report.available:.1%}",
+        "longest time without one": f"{report.longest_silence_ms:,.0f} ms",
+        "writes": outcome_counts(report),
+    }
+    end = verdict_line(report.verdict, NOTHING_LOST)
+    return Group(fields(measured, title), _faults_table(report), proof_table(report.proofs), end)
 
 
 def _faults_table(report: ChaosReport) -> Table:
-    table = Table(title="Faults", title_justify="left")
-    for column in ("kind", "times", "failovers", "p50 ms", "max ms", "longest silence ms"):
-        table.add_column(column, justify="left" if column == "kind" else "right")
+    columns = right_aligned("times", "failovers", "p50 ms", "max ms", "longest silence ms")
+    table = Table("kind", *columns, title="Faults", title_justify="left")
     for one in report.faults:
-        table.add_row(
-            one.kind,
-            str(one.count),
-            str(one.failovers),
-            *(
-                "-" if figure is None else f"{figure:,.0f}"
-                for figure in (one.failover_p50_ms, one.failover_max_ms, one.silence_max_ms)
-            ),
-        )
+        times_ms = one.failover_p50_ms, one.failover_max_ms, one.silence_max_ms
+        cells = ("-" if ms is None else f"{ms:,.0f}" for ms in times_ms)
+        table.add_row(one.kind, str(one.count), str(one.failovers), *cells)
     return table

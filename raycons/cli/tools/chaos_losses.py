@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import shutil
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from rich.console import Group, RenderableType
-from rich.table import Table
 
-from raycons.cli.output import Text, note
-from raycons.cli.session import configure_ray
-from raycons.cli.tools.proofs import proof_table
+from raycons.cli.output import fields, note
+from raycons.cli.tools.proofs import proof_table, verdict_line
 from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument
 
@@ -50,19 +47,21 @@ def run(
 ) -> LossReport:
     """Carry out a run, in folders or in a bucket; `settings` are those of `raycons.start`."""
     from raycons.features.transactions.interface import check_psycopg
+    from raycons.lab.bench.archive.minio import minio_server
     from raycons.lab.bench.databases.postgres import PostgresServer
     from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root
     from raycons.lab.chaos.losses.run import LossPlan, run_losses
 
     if transfers:
         check_psycopg()
-    configure_ray()
     with contextlib.ExitStack() as stack:
         databases = [stack.enter_context(PostgresServer()) for _ in range(2 * transfers)]
         scratch = stack.enter_context(scratch_directory("loss"))
         output = str(scratch / "output")
         if minio:
-            bucket = stack.enter_context(_temporary_bucket())
+            server = stack.enter_context(minio_server())
+            stack.enter_context(server.instead_of_aws())
+            bucket = server.new_url()
             settings, output = {**settings, "archive": f"{bucket}/archive"}, f"{bucket}/output"
         if find_spec("pyarrow") is None:
             note("skipping the job over files, which needs pip install 'raycons[data]'")
@@ -83,37 +82,14 @@ def run(
     return report
 
 
-@contextlib.contextmanager
-def _temporary_bucket() -> Iterator[str]:
-    """An address in a new MinIO, whose settings meanwhile replace the user's for AWS."""
-    from raycons.lab.bench.archive.minio import minio_server
-
-    with minio_server() as server:
-        hidden = {name: os.environ.pop(name) for name in [*os.environ] if name.startswith("AWS_")}
-        os.environ.update(server.environment)
-        try:
-            yield server.new_url()
-        finally:
-            for name in server.environment:
-                del os.environ[name]
-            os.environ.update(hidden)
-
-
 def table(report: LossReport) -> RenderableType:
     """The report for a terminal."""
-    measured = Table(
-        title=f"{report.losses} losses of Ray and all disks in {report.seconds:.0f} s, "
-        f"seed {report.seed}",
-        title_justify="left",
-        show_header=False,
+    title = (
+        f"{report.losses} losses of Ray and all disks in {report.seconds:.0f} s, seed {report.seed}"
     )
-    measured.add_column(style="cyan")
-    measured.add_column(justify="right")
-    measured.add_row("additional losses during startup", str(report.interrupted_starts))
-    measured.add_row("most work that a worker repeated", f"{max(report.repeated_s):.1f} s")
-    verdict = (
-        Text("Verdict: the job resumed, and nothing confirmed was lost", "bold green")
-        if report.verdict
-        else Text("Verdict: a check failed", "bold red")
-    )
-    return Group(measured, proof_table(report.proofs), verdict)
+    measured = {
+        "additional losses during startup": str(report.interrupted_starts),
+        "most work that a worker repeated": f"{max(report.repeated_s):.1f} s",
+    }
+    end = verdict_line(report.verdict, "the job resumed, and nothing confirmed was lost")
+    return Group(fields(measured, title), proof_table(report.proofs), end)

@@ -8,11 +8,9 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from rich.console import Group, RenderableType
-from rich.table import Table
 
-from raycons.cli.output import Text, note
-from raycons.cli.session import configure_ray
-from raycons.cli.tools.proofs import proof_table
+from raycons.cli.output import fields, note
+from raycons.cli.tools.proofs import outcome_counts, proof_table, verdict_line
 from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument
 
@@ -44,7 +42,6 @@ def run(plan: ChaosPlan, settings: Mapping[str, Any], progress: Progress) -> Tra
     from raycons.selftest.chaos.transactions import check_kinds, run_chaos
 
     check_kinds(plan.kinds)
-    configure_ray()
     with PostgresServer() as left, PostgresServer() as right, scratch_directory("tx") as scratch:
         report = run_chaos((left, right), settings, plan, scratch=scratch, progress=progress)
         if not report.verdict:
@@ -56,24 +53,13 @@ def run(plan: ChaosPlan, settings: Mapping[str, Any], progress: Progress) -> Tra
 
 def table(report: TransactionsReport) -> RenderableType:
     """The report for a terminal."""
-    measured = Table(
-        title=f"transactions: {report.rounds} rounds of faults in {report.seconds:.0f} s, "
-        f"seed {report.seed}",
-        title_justify="left",
-        show_header=False,
-    )
-    measured.add_column(style="cyan")
-    measured.add_column()
-    measured.add_row("clients", str(report.clients))
-    measured.add_row(
-        "transfers",
-        f"{report.acknowledged:,} acknowledged, {report.unknown:,} unknown, "
-        f"{report.refused:,} refused",
-    )
-    measured.add_row("faults", ", ".join(f"{n} {kind}" for kind, n in report.faults.items()))
-    verdict = (
-        Text("Verdict: every transfer was atomic, and no locks remain", "bold green")
-        if report.verdict
-        else Text("Verdict: a check failed", "bold red")
-    )
-    return Group(measured, proof_table(report.proofs), verdict)
+    title = f"transactions: {report.rounds} rounds of faults in {report.seconds:.0f} s"
+    rows = {
+        "clients": str(report.clients),
+        "transfers": outcome_counts(report),
+        "faults": ", ".join(f"{n} {kind}" for kind, n in report.faults.items()),
+    }
+    measured = fields(rows, f"{title}, seed {report.seed}")
+    measured.columns[1].justify = "left"
+    end = verdict_line(report.verdict, "every transfer was atomic, and no locks remain")
+    return Group(measured, proof_table(report.proofs), end)

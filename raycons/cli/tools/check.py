@@ -9,7 +9,6 @@ from traceback import walk_tb
 from typing import Any
 
 import click
-import msgspec
 
 from raycons.cli.output import (
     Format,
@@ -20,6 +19,7 @@ from raycons.cli.output import (
     note,
     stdout,
 )
+from raycons.cli.tools.options import path_option
 from raycons.errors import BadArgument, BadHistory
 from raycons.util.formatting import printable
 from raycons.verify import Model, Verdict, check, read_history
@@ -30,16 +30,6 @@ from raycons.verify.picture import check_name, draw
 EXIT_CODES = {"linearizable": 0, "not linearizable": 1, "undecided": 2}
 BAD_INPUT = 3
 STDIN = Path("/dev/stdin")
-
-
-class CheckReport(msgspec.Struct, frozen=True):
-    """The result of a check."""
-
-    verdict: str
-    operations: int
-    objects: int
-    undecided_objects: int
-    seconds: float
 
 
 @click.command(name="check")
@@ -59,11 +49,8 @@ class CheckReport(msgspec.Struct, frozen=True):
     show_default=True,
     help="Give up without a verdict after this many seconds.",
 )
-@click.option(
-    "--picture",
-    type=click.Path(path_type=Path),
-    default=None,
-    help="Write a chart of the violation to this .svg, .png, .pdf or .html file.",
+@path_option(
+    "--picture", help="Write a chart of the violation to this .svg, .png, .pdf or .html file."
 )
 @format_option
 @click.pass_context
@@ -155,16 +142,15 @@ def _load_module(name: str) -> Any:
 
 
 def _show(verdict: Verdict, seconds: float, form: Format) -> None:
-    report = CheckReport(
-        verdict.answer,
-        verdict.operations,
-        verdict.objects,
-        verdict.undecided,
-        round(seconds, 3),
-    )
+    report = {
+        "verdict": verdict.answer,
+        "operations": verdict.operations,
+        "objects": verdict.objects,
+        "undecided_objects": verdict.undecided,
+        "seconds": round(seconds, 3),
+    }
     if form == "json":
-        whole = {**msgspec.to_builtins(report), "violation": _violation(verdict)}
-        click.echo(json_line(whole))
+        click.echo(json_line(report | {"violation": _violation(verdict)}))
         return
     stdout.print(fields(report))
     if verdict.violation is not None:

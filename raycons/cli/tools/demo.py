@@ -10,24 +10,25 @@ from typing import TYPE_CHECKING
 import click
 from rich.console import Group, RenderableType
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
-from rich.table import Table
 from rich.text import Text
 
 from raycons.cli.dashboard import port_option, serve_demo
-from raycons.cli.output import Format, emit, format_option, note, stderr
+from raycons.cli.output import Format, emit, fields, format_option, note, stderr
 from raycons.cli.session import configure_ray
 from raycons.cli.tools.isolation import isolated_command
-from raycons.cli.tools.proofs import proof_table
+from raycons.cli.tools.options import path_option
+from raycons.cli.tools.proofs import NOTHING_LOST, outcome_counts, proof_table, verdict_line
 
 if TYPE_CHECKING:
+    from raycons.lab.bench.availability.failover import Milliseconds
     from raycons.lab.bench.demo.run import DemoReport
 
 
 @click.command()
-@click.option(
+@path_option(
     "--report",
     "page",
-    type=click.Path(dir_okay=False, path_type=Path),
+    dir_okay=False,
     default="raycons-demo.html",
     show_default=True,
     help="The file for the report; an existing one is overwritten.",
@@ -115,36 +116,19 @@ def _run_faults(page: Path, form: Format) -> int:
 
 
 def _table(report: DemoReport) -> RenderableType:
-    measured = Table(
-        title=f"{report.replicas} members on {report.storage}, {report.clients} clients",
-        title_justify="left",
-        show_header=False,
-    )
-    measured.add_column(style="cyan")
-    measured.add_column(justify="right")
-    measured.add_row("durable writes per second", f"{report.operations_per_second:,}")
-    measured.add_row("latency p50 / p99", f"{report.p50_ms:.1f} / {report.p99_ms:.1f} ms")
-    kills = report.failover_ms
-    measured.add_row(
-        f"failover after kill -9, {len(kills.samples)} times",
-        f"p50 {kills.p50:.0f}, max {kills.max:.0f} ms",
-    )
-    measured.add_row("failover after a partition", f"{report.partition_ms:.0f} ms")
-    turns = report.handover_ms
-    measured.add_row(
-        f"lock handover after kill -9, {len(turns.samples)} times",
-        f"p50 {turns.p50:.0f}, max {turns.max:.0f} ms",
-    )
-    measured.add_row("restart of all members", f"{report.restart_s:.1f} s")
-    measured.add_row(
-        "writes under faults",
-        f"{report.acknowledged:,} acknowledged, {report.unknown:,} unknown, "
-        f"{report.refused:,} refused",
-    )
-    verdict = (
-        ("Verdict: nothing lost or repeated, all replicas equal, linearizable", "bold green")
-        if report.verdict
-        else ("Verdict: a check failed", "bold red")
-    )
-    end = Text.assemble(verdict, f" ({report.elapsed_s:.0f} s)")
-    return Group(measured, proof_table(report.proofs), end)
+    def spread(times: Milliseconds) -> str:
+        return f"p50 {times.p50:.0f}, max {times.max:.0f} ms"
+
+    kills, turns = report.failover_ms, report.handover_ms
+    measured = {
+        "durable writes per second": f"{report.operations_per_second:,}",
+        "latency p50 / p99": f"{report.p50_ms:.1f} / {report.p99_ms:.1f} ms",
+        f"failover after kill -9, {len(kills.samples)} times": spread(kills),
+        "failover after a partition": f"{report.partition_ms:.0f} ms",
+        f"lock handover after kill -9, {len(turns.samples)} times": spread(turns),
+        "restart of all members": f"{report.restart_s:.1f} s",
+        "writes under faults": outcome_counts(report),
+    }
+    title = f"{report.replicas} members on {report.storage}, {report.clients} clients"
+    end = Text.assemble(verdict_line(report.verdict, NOTHING_LOST), f" ({report.elapsed_s:.0f} s)")
+    return Group(fields(measured, title), proof_table(report.proofs), end)

@@ -5,7 +5,6 @@ from contextlib import nullcontext
 from pathlib import Path
 
 import click
-import msgspec
 from rich.table import Table
 
 from raycons.charts import combined
@@ -21,14 +20,9 @@ from raycons.cli.output import (
     stdout,
     text,
 )
+from raycons.cli.tools.options import count_option, path_option
 from raycons.errors import BadArgument
-from raycons.selftest.atomic_commit.costs import Costs
-from raycons.selftest.atomic_commit.protocols import (
-    PROTOCOLS,
-    ProtocolAnalysis,
-    analyze_protocol,
-)
-from raycons.selftest.atomic_commit.verdict import Verdict
+from raycons.selftest.atomic_commit.protocols import PROTOCOLS, ProtocolAnalysis, analyze_protocol
 from raycons.selftest.model_checking.charts import chart_of
 from raycons.selftest.model_checking.explorer import explore
 from raycons.selftest.model_checking.synod import SynodStateSpace
@@ -37,34 +31,7 @@ from raycons.selftest.mutants.synod import all_synod_mutants, find_synod_mutant
 MAX_STATES = 5_000_000
 
 
-class ExplorationReport(msgspec.Struct, frozen=True):
-    """The result of an exploration."""
-
-    states: int
-    transitions: int
-    depth: int
-    seconds: float
-    broken: str | None
-    story: list[str]
-
-
-class CommitReport(msgspec.Struct, frozen=True):
-    """What was found about an atomic commit protocol."""
-
-    protocol: str
-    seconds: float
-    costs: Costs
-    verdicts: list[Verdict]
-
-
-_max_states_option = click.option(
-    "--states",
-    "most",
-    type=click.IntRange(min=1),
-    default=MAX_STATES,
-    show_default=True,
-    help="Stop after exploring this many states.",
-)
+_max_states_option = count_option("--states", MAX_STATES, "Stop after exploring this many states.")
 
 
 @click.group(cls=AliasGroup, name="explore")
@@ -76,8 +43,8 @@ def command() -> None:
 
 
 @command.command()
-@click.option("--proposers", type=click.IntRange(min=1), default=None, help="Default: 2.")
-@click.option("--acceptors", type=click.IntRange(min=1), default=None, help="Default: 3.")
+@count_option("--proposers", help="Default: 2.")
+@count_option("--acceptors", help="Default: 3.")
 @click.option(
     "--rounds",
     default=None,
@@ -93,10 +60,9 @@ def command() -> None:
     default=None,
     help="Plant a bug. The scope defaults to one that exposes it.",
 )
-@click.option(
+@path_option(
     "--chart",
-    type=click.Path(dir_okay=False, path_type=Path),
-    default=None,
+    dir_okay=False,
     help="Write a chart of the counterexample to this .svg, .png, .pdf or .txt file.",
 )
 @_max_states_option
@@ -110,7 +76,7 @@ def synod(
     without_refusals: bool,
     mistake: str | None,
     chart: Path | None,
-    most: int,
+    states: int,
     form: Format,
 ) -> None:
     """Check single-decree Paxos: can two values be chosen?
@@ -136,15 +102,11 @@ def synod(
 
     with nullcontext() if planted is None else planted.applied():
         begin, explored = time.monotonic(), scope()
-        found = explore(explored, most)
+        found = explore(explored, states)
         seconds = round(time.monotonic() - begin, 3)
         drawn = chart_of(found, explored) if chart is not None and found.broken else None
-    _show(
-        ExplorationReport(
-            found.states, found.transitions, found.depth, seconds, found.broken, found.story
-        ),
-        form,
-    )
+    figures = {"states": found.states, "transitions": found.transitions, "depth": found.depth}
+    _show(figures | {"seconds": seconds}, found.broken, found.story, form)
     if chart is not None and drawn is None:
         note(f"no violation was found, so no chart was written to {chart}")
     elif chart is not None and drawn is not None:
@@ -160,17 +122,14 @@ def synod(
     required=True,
     help="Two-phase commit, three-phase commit, or Paxos Commit.",
 )
-@click.option(
-    "--chart",
-    type=click.Path(dir_okay=False, path_type=Path),
-    default=None,
-    help="Write the charts to this .html, .svg, .png, .pdf or .txt file.",
+@path_option(
+    "--chart", dir_okay=False, help="Write the charts to this .html, .svg, .png, .pdf or .txt file."
 )
 @_max_states_option
 @format_option
 @click.pass_context
 def commit(
-    context: click.Context, protocol: str, chart: Path | None, most: int, form: Format
+    context: click.Context, protocol: str, chart: Path | None, states: int, form: Format
 ) -> None:
     """Check whether an atomic commit protocol can block or disagree.
 
@@ -185,13 +144,9 @@ def commit(
         combined.check_extension(chart)
         check_directory(chart)
     begin = time.monotonic()
-    found, charts = analyze_protocol(protocol, most)
-    seconds = round(time.monotonic() - begin, 3)
-    emit(
-        CommitReport(found.protocol, seconds, found.costs, found.verdicts),
-        form,
-        lambda: _table(found),
-    )
+    found, charts = analyze_protocol(protocol, states)
+    report = {"protocol": found.protocol, "seconds": round(time.monotonic() - begin, 3)}
+    emit(report | {"costs": found.costs, "verdicts": found.verdicts}, form, lambda: _table(found))
     if form == "table":
         stdout.print("\n" + combined.text(charts), end="")
     if chart is not None:
@@ -238,14 +193,14 @@ def _rounds(text: str) -> int | list[int]:
     return numbers[0] if len(numbers) == 1 else numbers
 
 
-def _show(report: ExplorationReport, form: Format) -> None:
-    plain = {name: getattr(report, name) for name in ("states", "transitions", "depth", "seconds")}
-    emit(report, form, lambda: fields(plain, "single-decree Paxos, every order of events"))
+def _show(figures: dict[str, float], broken: str | None, story: list[str], form: Format) -> None:
+    title = "single-decree Paxos, every order of events"
+    emit({**figures, "broken": broken, "story": story}, form, lambda: fields(figures, title))
     if form == "json":
         return
-    if report.broken is None:
+    if broken is None:
         stdout.print("No two values are chosen in any of them.")
         return
-    for line in report.story:
+    for line in story:
         stdout.print(line)
-    stdout.print(report.broken, style="bold red")
+    stdout.print(broken, style="bold red")

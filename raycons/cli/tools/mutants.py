@@ -5,32 +5,18 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import click
-import msgspec
 from rich.console import Group
-from rich.progress import Progress
-from rich.table import Table
+from rich.table import Column, Table
 
-from raycons.cli.output import Format, Text, emit, format_option, stderr, stdout
+from raycons.cli.output import Format, Text, emit, format_option, right_aligned, stdout
+from raycons.cli.tools.options import count_option
+from raycons.cli.tools.simulate import counting, fault_seconds_option, print_story
 from raycons.selftest.mutants import Mutant, choose, page
-from raycons.selftest.mutants.detection import (
-    MutantResult,
-    MutationReport,
-    run_campaigns,
-    run_unmutated,
-)
+from raycons.selftest.mutants.detection import MutationReport, run_campaigns, run_unmutated
 from raycons.selftest.mutants.registry import GROUPS
 from raycons.selftest.simulation.campaign import DEFAULT_SECONDS
 
-EVENT_LOG_LINES = 40
-
-
-class ListedMutant(msgspec.Struct, frozen=True):
-    """A row of `--list`; its fields have the names of those in `MutantResult`."""
-
-    name: str
-    duty: str
-    description: str
-    source: str
+LISTED = ("name", "duty", "description", "source")  # by `--list`; as in `MutantResult`
 
 
 @click.command(name="mutants", epilog=f"Groups: {', '.join(GROUPS)}.")
@@ -38,22 +24,10 @@ class ListedMutant(msgspec.Struct, frozen=True):
 @click.option(
     "--list", "only_list", is_flag=True, help="Describe the bugs without running the simulator."
 )
-@click.option("--campaigns", type=click.IntRange(min=1), default=5, show_default=True)
-@click.option(
-    "--seeds",
-    type=click.IntRange(min=1),
-    default=200,
-    show_default=True,
-    help="The limit for each campaign.",
-)
-@click.option(
-    "--seconds",
-    type=click.FloatRange(min=0, min_open=True),
-    default=DEFAULT_SECONDS,
-    show_default=True,
-    help="Simulated seconds of faults in each seed.",
-)
-@click.option("--jobs", type=click.IntRange(min=1), default=1, show_default=True)
+@count_option("--campaigns", 5)
+@count_option("--seeds", 200, "The limit for each campaign.")
+@fault_seconds_option
+@count_option("--jobs", 1)
 @click.option(
     "--seed", type=int, default=None, help="Run one mutant with this seed, and print its events."
 )
@@ -89,14 +63,15 @@ def command(
     if only_list:
         if seed is not None or update is not None:
             raise click.UsageError("--list runs nothing: omit --seed and --update")
-        listed = [ListedMutant(one.name, one.duty, one.description, one.source) for one in chosen]
+        listed = [{field: getattr(one, field) for field in LISTED} for one in chosen]
         emit(listed, form, lambda: _list_table(listed))
         return
     if seed is not None:
         if len(chosen) != 1:
             raise click.UsageError("--seed replays one mutant: name it")
         context.exit(replay(chosen[0], seed, seconds))
-    report = _with_progress(chosen, campaigns, seeds, seconds, jobs)
+    with counting(f"{len(chosen)} mutants", len(chosen)) as advance:
+        report = run_campaigns(chosen, campaigns, seeds, seconds, jobs, advance)
     emit(report, form, lambda: _table(report))
     if update is not None:
         options = [f"--campaigns={campaigns}", f"--seeds={seeds}", f"--jobs={jobs}"]
@@ -114,8 +89,7 @@ def replay(mutant: Mutant, seed: int, seconds: float) -> int:
     if broken is None:
         stdout.print(f"{mutant.name}: seed {seed} did not find it in {outcome.events} events")
         return 0
-    for line in outcome.story[-EVENT_LOG_LINES:]:
-        stdout.print(line)
+    print_story(outcome.story)
     stdout.print(
         f"{mutant.name}: seed {seed}, step {broken.step}, virtual second {broken.time_s}: "
         f"{broken.invariant}: {broken.message}",
@@ -124,33 +98,17 @@ def replay(mutant: Mutant, seed: int, seconds: float) -> int:
     return 1
 
 
-def _with_progress(
-    mutants: Sequence[Mutant], campaigns: int, seeds: int, seconds: float, jobs: int
-) -> MutationReport:
-    with Progress(console=stderr, transient=True, disable=not stderr.is_terminal) as progress:
-        task = progress.add_task(f"{len(mutants)} mutants", total=len(mutants))
-
-        def advance(found: MutantResult) -> None:
-            progress.advance(task)
-
-        return run_campaigns(mutants, campaigns, seeds, seconds, jobs, advance)
-
-
-def _list_table(listed: Sequence[ListedMutant]) -> Table:
-    table = Table()
-    for heading in ("mutant", "group", "description", "source"):
-        table.add_column(heading, overflow="fold")
+def _list_table(listed: Sequence[dict[str, str]]) -> Table:
+    headings = "mutant", "group", "description", "source"
+    table = Table(*(Column(heading, overflow="fold") for heading in headings))
     for one in listed:
-        table.add_row(one.name, one.duty, one.description, one.source)
+        table.add_row(*one.values())
     return table
 
 
 def _table(report: MutationReport) -> Group:
-    table = Table(title=f"{report.campaigns} campaigns of at most {report.seeds} seeds")
-    table.add_column("mutant")
-    for heading in ("found", "median", "min", "max"):
-        table.add_column(heading, justify="right")
-    table.add_column("by")
+    title = f"{report.campaigns} campaigns of at most {report.seeds} seeds"
+    table = Table("mutant", *right_aligned("found", "median", "min", "max"), "by", title=title)
     for found in report.mutants:
         table.add_row(
             found.name,

@@ -11,6 +11,7 @@ import click
 import msgspec
 
 from raycons.cli.output import Format, emit, format_option, note, text
+from raycons.cli.tools.options import path_option
 from raycons.lab.bench.options import TOLERANCE_PERCENT
 
 if TYPE_CHECKING:
@@ -28,10 +29,8 @@ class ReportFiles(msgspec.Struct, frozen=True):
 
 @click.command(name="report")
 @click.argument("directory", type=click.Path(path_type=Path))
-@click.option(
+@path_option(
     "--against",
-    type=click.Path(path_type=Path),
-    default=None,
     metavar="OTHER",
     help="Compare with the directory of an earlier run, and list changes beyond the noise.",
 )
@@ -49,10 +48,8 @@ class ReportFiles(msgspec.Struct, frozen=True):
     help="How much worse a metric may get with --fail-if-worse.  "
     f"[default: {TOLERANCE_PERCENT:g}, or 0 in a simulation]",
 )
-@click.option(
+@path_option(
     "--out",
-    type=click.Path(path_type=Path),
-    default=None,
     help="The file for the page; the .md summary goes next to it. Defaults to report.html in "
     "DIRECTORY.",
 )

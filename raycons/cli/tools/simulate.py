@@ -1,5 +1,7 @@
 """`raycons simulate`: many seeds of the simulator, or one of them again."""
 
+import contextlib
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import click
@@ -7,7 +9,17 @@ import msgspec
 from rich.progress import Progress
 from rich.table import Table
 
-from raycons.cli.output import check_directory, note, stderr, stdout
+from raycons.cli.output import (
+    Format,
+    check_directory,
+    format_option,
+    json_line,
+    note,
+    right_aligned,
+    stderr,
+    stdout,
+)
+from raycons.cli.tools.options import choice_option, count_option, path_option, positive_option
 from raycons.errors import BadArgument
 from raycons.lab.simulation.scenario import Scenario
 from raycons.selftest.simulation.campaign import (
@@ -18,26 +30,23 @@ from raycons.selftest.simulation.campaign import (
     simulate,
 )
 from raycons.selftest.simulation.determinism import check_determinism
-from raycons.selftest.simulation.phases import SeedResult
 from raycons.selftest.simulation.protocols import GROUP_PROTOCOLS
 from raycons.selftest.simulation.shrink import MinimalFailure, shrink
 
 EVENT_LOG_LINES = 40
 
+fault_seconds_option = positive_option(
+    "--seconds", DEFAULT_SECONDS, "Simulated seconds of faults in each seed."
+)
+
 
 @click.command(name="simulate")
-@click.option("--protocol", type=click.Choice(PROTOCOLS), default="raft", show_default=True)
-@click.option("--seeds", type=click.IntRange(min=1), default=100, show_default=True)
+@choice_option("--protocol", PROTOCOLS, "raft")
+@count_option("--seeds", 100)
 @click.option("--first-seed", type=int, default=0, show_default=True, help="The first seed.")
 @click.option("--seed", type=int, default=None, help="Run only this seed.")
-@click.option(
-    "--seconds",
-    type=click.FloatRange(min=0, min_open=True),
-    default=DEFAULT_SECONDS,
-    show_default=True,
-    help="Simulated seconds of faults in each seed.",
-)
-@click.option("--jobs", type=click.IntRange(min=1), default=1, show_default=True)
+@fault_seconds_option
+@count_option("--jobs", 1)
 @click.option(
     "--check-determinism",
     "compared",
@@ -53,11 +62,10 @@ EVENT_LOG_LINES = 40
     help="Reduce a failing seed to the faults that it needs, and show them (in JSON: `shrunk`, "
     "for each violation).",
 )
-@click.option(
+@path_option(
     "--trace",
     "picture",
-    type=click.Path(dir_okay=False, path_type=Path),
-    default=None,
+    dir_okay=False,
     help="With --seed: write a chart of the last two seconds to this .html, .svg, .png, .pdf, "
     ".json or .log file. With --shrink, chart the reduced run.",
 )
@@ -66,9 +74,7 @@ EVENT_LOG_LINES = 40
     is_flag=True,
     help="Exit with 3 if a listed rare event never happened.",
 )
-@click.option(
-    "--format", "output", type=click.Choice(["table", "json"]), default="table", show_default=True
-)
+@format_option
 @click.pass_context
 def command(
     context: click.Context,
@@ -82,7 +88,7 @@ def command(
     require_coverage: bool,
     shrinks: bool,
     picture: Path | None,
-    output: str,
+    form: Format,
 ) -> None:
     """Simulate clusters with faults, step by step.
 
@@ -90,19 +96,26 @@ def command(
     The output also lists the rare events that never occurred.
     """
     if compared is not None:
-        context.exit(compare(range(first_seed, first_seed + compared), seconds, output, protocol))
+        context.exit(compare(range(first_seed, first_seed + compared), seconds, form, protocol))
     if picture is not None:
         check_picture(picture, seed, protocol)
-    campaign = run(protocol, seeds, first_seed, seed, seconds, jobs)
-    if output == "table":
+    if seed is not None:
+        first_seed, seeds = seed, 1
+    try:
+        with counting(f"{seeds} seeds of {seconds:g} virtual seconds", seeds) as advance:
+            campaign = simulate(protocol, seeds, first_seed, seconds, jobs, advance)
+    except BadArgument as error:
+        raise click.UsageError(str(error)) from error
+    if form == "table":
         _print_table(campaign)
     shrunk: list[MinimalFailure] = []
     for finding in campaign.violations if shrinks else ():
         shrunk.append(_shrink_failure(finding, seconds, protocol))
-        if output == "table":
+        if form == "table":
             print_shrunk(shrunk[-1])
-    if output == "json":
-        print_json(campaign, shrunk if shrinks else None)
+    if form == "json":
+        reduced = {"shrunk": shrunk} if shrinks else {}
+        click.echo(json_line(msgspec.to_builtins(campaign) | reduced))
     if picture is not None:
         draw(picture, campaign, shrunk[0].scenario if shrunk else None)
     if campaign.violations:
@@ -110,21 +123,18 @@ def command(
     context.exit(3 if require_coverage and campaign.never_reached else 0)
 
 
-def run(
-    protocol: str,
-    seeds: int,
-    first_seed: int,
-    seed: int | None,
-    seconds: float,
-    jobs: int,
-) -> CampaignResult:
-    """Run the campaign; raises click.UsageError for invalid arguments."""
-    if seed is not None:
-        first_seed, seeds = seed, 1
-    try:
-        return _with_progress(protocol, seeds, first_seed, seconds, jobs)
-    except BadArgument as error:
-        raise click.UsageError(str(error)) from error
+@contextlib.contextmanager
+def counting(description: str, total: int) -> Iterator[Callable[[object], None]]:
+    """A progress bar in a terminal; yields the function to call with each result."""
+    with Progress(console=stderr, transient=True, disable=not stderr.is_terminal) as progress:
+        task = progress.add_task(description, total=total)
+        yield lambda _: progress.advance(task)
+
+
+def print_story(story: Sequence[str]) -> None:
+    """Print the last events of a run."""
+    for line in story[-EVENT_LOG_LINES:]:
+        stdout.print(line)
 
 
 def check_picture(picture: Path, seed: int | None, protocol: str) -> None:
@@ -150,14 +160,6 @@ def draw(picture: Path, campaign: CampaignResult, scenario: Scenario | None) -> 
     note(f"chart written to {picture}")
 
 
-def print_json(campaign: CampaignResult, shrunk: list[MinimalFailure] | None) -> None:
-    """Print the campaign as JSON, with the reduced scenarios of its violations if requested."""
-    told = msgspec.to_builtins(campaign)
-    if shrunk is not None:
-        told["shrunk"] = shrunk
-    click.echo(msgspec.json.encode(told).decode())
-
-
 def _shrink_failure(finding: SeedFailure, seconds: float, protocol: str) -> MinimalFailure:
     """Remove what the failure of a seed does not need."""
     seed = finding.seed
@@ -175,23 +177,20 @@ def print_shrunk(shrunk: MinimalFailure) -> None:
     """Print the story of a failing seed's reduced scenario."""
     broken = shrunk.outcome.violation
     assert broken is not None
-    lines = [
-        *shrunk.outcome.story[-EVENT_LOG_LINES:],
+    print_story(shrunk.outcome.story)
+    stdout.print(
         f"seed {shrunk.outcome.seed}, after {shrunk.runs} runs: "
-        f"{broken.invariant}: {broken.message}",
-        f"needs: {', '.join([*shrunk.faults, *shrunk.bends]) or 'no fault'}",
-        f"does not need: {', '.join(shrunk.left_out) or 'nothing that could be left out'}",
-    ]
-    for line in lines:
-        stdout.print(line)
+        f"{broken.invariant}: {broken.message}"
+    )
+    stdout.print(f"needs: {', '.join([*shrunk.faults, *shrunk.bends]) or 'no fault'}")
+    stdout.print(f"does not need: {', '.join(shrunk.left_out) or 'nothing that could be left out'}")
 
 
-def compare(seeds: range, seconds: float, output: str, protocol: str = "raft") -> int:
+def compare(seeds: range, seconds: float, form: Format, protocol: str) -> int:
     """Run each seed in two processes and print which differ; returns the exit code."""
     differences = check_determinism(seeds, seconds, protocol)
-    if output == "json":
-        told = {"seeds": len(seeds), "differences": differences}
-        click.echo(msgspec.json.encode(told).decode())
+    if form == "json":
+        click.echo(json_line({"seeds": len(seeds), "differences": differences}))
     else:
         for found in differences:
             click.echo(f"seed {found.seed}: {found.traces[0]} in one process, {found.traces[1]}")
@@ -200,23 +199,10 @@ def compare(seeds: range, seconds: float, output: str, protocol: str = "raft") -
     return 1 if differences else 0
 
 
-def _with_progress(
-    protocol: str, seeds: int, first_seed: int, seconds: float, jobs: int
-) -> CampaignResult:
-    with Progress(console=stderr, transient=True, disable=not stderr.is_terminal) as progress:
-        task = progress.add_task(f"{seeds} seeds of {seconds:g} virtual seconds", total=seeds)
-
-        def advance(outcome: SeedResult) -> None:
-            progress.advance(task)
-
-        return simulate(protocol, seeds, first_seed, seconds, jobs, advance)
-
-
 def _print_table(campaign: CampaignResult) -> None:
     last_seed = campaign.first_seed + campaign.seeds - 1
-    table = Table(title=f"{campaign.protocol}, seeds {campaign.first_seed} to {last_seed}")
-    table.add_column("measure")
-    table.add_column("value", justify="right")
+    title = f"{campaign.protocol}, seeds {campaign.first_seed} to {last_seed}"
+    table = Table("measure", *right_aligned("value"), title=title)
     table.add_row("violations", str(len(campaign.violations)))
     table.add_row("seeds per second", f"{campaign.seeds_per_second:.2f}")
     table.add_row("events", f"{campaign.events:,}")
@@ -232,8 +218,7 @@ def _print_table(campaign: CampaignResult) -> None:
 
 
 def _print_failure(finding: SeedFailure, protocol: str) -> None:
-    for line in finding.story[-EVENT_LOG_LINES:]:
-        stdout.print(line)
+    print_story(finding.story)
     stdout.print(
         f"seed {finding.seed}, step {finding.step}, virtual second {finding.time_s}: "
         f"{finding.invariant}: {finding.message}",
