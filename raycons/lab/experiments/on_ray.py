@@ -23,7 +23,6 @@ from raycons.lab.experiments.workload import Connection, Workload
 from raycons.lab.variants.places import nearest_member
 from raycons.lab.variants.runner import with_runner
 from raycons.runtime.client.background import background
-from raycons.runtime.client.driver import MakeTransport
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.connection import ClusterLocator, local_host, transport_to
 from raycons.runtime.cluster.member_actors import ClusterSpec, new_uuid
@@ -31,7 +30,7 @@ from raycons.runtime.cluster.supervision.creation import initial_configuration
 from raycons.runtime.member.protocol import Action, AddLearner
 from raycons.runtime.member.ray_support.naming import member_name
 from raycons.runtime.member.spec import MemberInfo, MemberState
-from raycons.runtime.transport.contract import Address
+from raycons.runtime.transport.contract import Address, MakeTransport
 
 
 class RayBackend(RayBase):

@@ -53,7 +53,6 @@ from raycons.lab.variants.links import Links
 from raycons.lab.variants.located import LocatedTransport
 from raycons.lab.variants.runner import MessageCounts
 from raycons.runtime.client.background import background
-from raycons.runtime.client.driver import MakeTransport
 from raycons.runtime.cluster.lifecycle import with_raycons
 from raycons.runtime.cluster.ray_connection.connecting import join_or_start_ray
 from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
@@ -61,7 +60,12 @@ from raycons.runtime.cluster.ray_connection.ray_client import uses_ray_client
 from raycons.runtime.exit_hooks import before_ray_ends
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.member.ray_support.lookup import call_in_thread
-from raycons.runtime.transport.contract import Address, ClientHandler, ClientTransport
+from raycons.runtime.transport.contract import (
+    Address,
+    ClientHandler,
+    ClientTransport,
+    MakeTransport,
+)
 from raycons.trace.pairing import merge_histories
 
 POLL_S = 0.01  # between two tests of a condition

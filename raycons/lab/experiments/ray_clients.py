@@ -10,11 +10,10 @@ from raycons.lab.bench.harness.workload import PACE_S
 from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.explanations.recorder import RECEIVED, SENT, CauseLog
 from raycons.lab.experiments.workload import Done, outcome_of, request_of
-from raycons.runtime.client.driver import MakeTransport
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.state_machines.kv.objects import AwaitCondition
-from raycons.runtime.transport.contract import ClientHandler
+from raycons.runtime.transport.contract import ClientHandler, MakeTransport
 
 
 class LoopScheduler:

@@ -6,8 +6,7 @@ from typing import Any
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.variants.emulator import LinkEmulator
 from raycons.lab.variants.links import Links
-from raycons.runtime.client.driver import MakeTransport
-from raycons.runtime.transport.contract import ClientHandler
+from raycons.runtime.transport.contract import ClientHandler, MakeTransport
 
 
 class LocatedTransport:

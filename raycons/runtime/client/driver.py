@@ -8,7 +8,7 @@ import contextlib
 import os
 import random
 from _thread import get_ident
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from raycons import errors
@@ -27,13 +27,9 @@ from raycons.runtime.client.requests.receivers import complete
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.client.timers import ResettableTimer
 from raycons.runtime.member.clock import boottime
-from raycons.runtime.member.protocol import (
-    ArchiveNews,
-)
-from raycons.runtime.transport.contract import Address, ClientHandler, ClientTransport, PeerId
+from raycons.runtime.member.protocol import ArchiveNews
+from raycons.runtime.transport.contract import Address, MakeTransport, PeerId
 from raycons.runtime.transport.tasks import start_task
-
-MakeTransport = Callable[[ClientHandler], ClientTransport]
 
 _CLOSE_S = 5.0  # how long to wait until another loop has closed its client
 

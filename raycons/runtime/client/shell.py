@@ -14,7 +14,7 @@ from raycons import errors
 from raycons.runtime.client.claims.direct_claims import DirectClaims
 from raycons.runtime.client.claims.lease_manager import LeaseManager
 from raycons.runtime.client.discovery import Rediscover
-from raycons.runtime.client.driver import ClientDriver, MakeTransport
+from raycons.runtime.client.driver import ClientDriver
 from raycons.runtime.client.names import check_names
 from raycons.runtime.client.requests import outcome
 from raycons.runtime.client.requests.calls import PendingOperation, operation_bytes
@@ -39,7 +39,7 @@ from raycons.runtime.state_machines.kv import commands
 from raycons.runtime.state_machines.kv.coordination import ChangesDone, ChangesPart, GetChanges
 from raycons.runtime.state_machines.kv.formats import AnyOperation, Question
 from raycons.runtime.state_machines.kv.objects import AwaitCondition
-from raycons.runtime.transport.contract import Address, PeerId
+from raycons.runtime.transport.contract import Address, MakeTransport, PeerId
 from raycons.runtime.transport.deferred_client import DeferredClientTransport
 from raycons.util.numeric import real_number
 

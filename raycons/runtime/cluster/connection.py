@@ -9,7 +9,6 @@ import msgspec
 
 from raycons.config import MemberSettings
 from raycons.errors import ClusterLost, Unavailable, Unreachable
-from raycons.runtime.client.driver import MakeTransport
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.member_actors import PAUSE_S, ClusterSpec, cluster_spec_of
@@ -47,6 +46,7 @@ from raycons.runtime.transport.contract import (
     ClientHandler,
     ClientTransport,
     Greeting,
+    MakeTransport,
     PeerId,
 )
 from raycons.runtime.transport.deferred_client import DeferredClientTransport

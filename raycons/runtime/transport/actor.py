@@ -12,7 +12,6 @@ The actor that owns a transport has three async methods, which only forward:
 """
 
 import asyncio
-import logging
 import os
 from collections.abc import Callable, Hashable, Mapping
 from functools import partial
@@ -48,7 +47,6 @@ from raycons.runtime.transport.reconnect_queue import reconnect_queue
 from raycons.runtime.transport.settings import TransportSettings
 from raycons.runtime.transport.single_flight import SingleFlight
 from raycons.runtime.transport.threads import call_in_thread, call_while_connected
-from raycons.runtime.transport.turn import ClientTurnBatcher, TurnBatcher
 from raycons.runtime.transport.versions import common_version, mismatch_reason
 from raycons.runtime.transport.wire import encode_frame
 
@@ -85,22 +83,16 @@ class ActorMemberTransport:
     ) -> None:
         """`resolve` finds the actors of peers; `random` provides the jitter between attempts."""
         self.address = Address("", 0)  # others find this member by its actor
-        self.gate = gate or NetworkFilter()
+        common = TransportContext(greeting, codec, random, gate, settings, handler.turn_over)
+        self.gate, self.counters, self.flush = common.gate, common.counters, common.turn.flush
+        self._common = common
         self._greeting = greeting
         self._encoded_greeting = encode_greeting(greeting)
         self._handler = handler
         self._encode = codec.encode
         self._resolve = resolve
-        self._random = random
-        self._common = TransportContext(
-            codec=codec,
-            turn=TurnBatcher(asyncio.get_running_loop(), handler.turn_over),
-            gate=self.gate,
-            settings=settings or TransportSettings(),
-            greeting=greeting,
-        )
-        self.counters = self._common.counters
-        self.clients = ActorClients(greeting, handler, self._common)
+        self.clients = ActorClients(greeting, handler, common)
+        self.respond, self.buffered_bytes = self.clients.respond, self.clients.buffered_bytes
         self._lines: dict[PeerId, ActorChannel] = {}
         self._connected: set[PeerId] = set()
         self._known: frozenset[PeerId] = frozenset()
@@ -110,7 +102,6 @@ class ActorMemberTransport:
     # --- MemberTransport --------------------------------------------------------------------------
 
     def send(self, to: PeerId, group: int, message: Any) -> None:
-        """Send to a peer, or drop and count."""
         line = self._lines.get(to)
         if line is None:
             self.counters["dropped_unreachable"] += 1
@@ -130,18 +121,8 @@ class ActorMemberTransport:
             version, incarnation = peer.receiver.version, peer.greeting.incarnation
             peer.mailbox.put(encode_frame(version, kind, group, incarnation, body))
 
-    def respond(self, client: ClientId, group: int, message: Any) -> None:
-        """Send `message` to a client; drop it if the client cannot receive it."""
-        self.clients.respond(client, group, message)
-
-    def buffered_bytes(self, client: ClientId) -> int:
-        return self.clients.buffered_bytes(client)
-
     def is_connected(self, client: ClientId) -> bool:
         return False
-
-    def flush(self) -> None:
-        self._common.turn.flush()
 
     def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:
         """Keep channels to these peers, and close all others; only the ids matter."""
@@ -204,19 +185,16 @@ class ActorMemberTransport:
     # --- ChannelOwner -----------------------------------------------------------------------------
 
     def verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
-        """Why the actor that answered for `id` is not the expected member; None: it is."""
         if greeting.id != id:
             return RejectionReason("rejected_identity", f"called member {id}, found {greeting.id}")
         return self._verify_peer(greeting)
 
     def channel_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
-        """The channel to a peer is up."""
         self._connected.add(id)
         self._handler.connected(id, greeting)
         return partial(self._handler.received, id)
 
     def channel_closed(self, id: PeerId, reason: str) -> None:
-        """A peer's channel broke, or could not be made."""
         if id in self._connected:
             self._connected.remove(id)
             if id in self._senders:
@@ -279,9 +257,8 @@ class ActorMemberTransport:
             reason = f"this is cluster {own.cluster}, not {greeting.cluster}"
             return RejectionReason("rejected_cluster", reason)
         if greeting.id in (0, own.id):
-            return RejectionReason(
-                "rejected_identity", f"{greeting.id} is not a peer of member {own.id}"
-            )
+            reason = f"{greeting.id} is not a peer of member {own.id}"
+            return RejectionReason("rejected_identity", reason)
         reason_of_member = self._handler.admit(greeting)
         if reason_of_member is not None:
             return RejectionReason("rejected_admission", reason_of_member)
@@ -291,7 +268,7 @@ class ActorMemberTransport:
         line = self._lines.get(id)
         if line is None:
             connect = partial(call_in_thread, self._connect, id)
-            line = self._lines[id] = ActorChannel(id, self, connect, self._common, self._random)
+            line = self._lines[id] = ActorChannel(id, self, connect, self._common)
         return line
 
     def _connect(self, id: PeerId) -> ActorMethods | None:
@@ -326,31 +303,19 @@ class ActorClientTransport:
 
         The clients of a loop share their calls if they have an equal `pool`; None: do not share.
         """
-        self.gate = gate or NetworkFilter()
-        self._cluster = greeting.cluster
+        self._common = TransportContext(greeting, codec, random, gate, settings)
+        self.gate, self.counters = self._common.gate, self._common.counters
         self._greeting = greeting
         self._pool = pool
         self._token = os.urandom(TOKEN_BYTES)
         self._handler = handler
         self._encode = codec.encode
         self._resolve = resolve
-        self._random = random
         self._group = group
-        self._common = TransportContext(
-            codec=codec,
-            turn=ClientTurnBatcher(asyncio.get_running_loop()),
-            gate=self.gate,
-            settings=settings or TransportSettings(),
-            greeting=greeting,
-        )
-        self.counters = self._common.counters
-        self.counters.level = logging.INFO  # the errors of operations give the reason
         self._lines: dict[PeerId, ActorChannel | Stream] = {}
-        # why each member that was reported lost is unreachable
-        self._reasons: dict[PeerId, str] = {}
+        self._reasons: dict[PeerId, str] = {}  # of the members that were reported as lost
 
     def send(self, member: PeerId, message: Any) -> None:
-        """Send, or drop and count."""
         line = self._lines.get(member)
         if line is None:
             self.counters["dropped_unreachable"] += 1
@@ -384,23 +349,19 @@ class ActorClientTransport:
         self._lines.clear()
 
     def why_unreachable(self, member: PeerId) -> str | None:
-        """Why the last attempt to reach a member failed; None: it did not fail."""
         return self._reasons.get(member)
 
     # --- ChannelOwner -----------------------------------------------------------------------------
 
     def verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
-        """Why the actor that answered for `id` is not the expected member; None: it is."""
         if greeting.id != id:
             return RejectionReason("rejected_identity", f"called member {id}, found {greeting.id}")
-        if greeting.cluster != self._cluster:
-            return RejectionReason(
-                "rejected_cluster", f"this is a client of cluster {self._cluster}"
-            )
+        if greeting.cluster != self._greeting.cluster:
+            reason = f"this is a client of cluster {self._greeting.cluster}"
+            return RejectionReason("rejected_cluster", reason)
         return None
 
     def channel_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
-        """The channel to a member is up."""
         self._reasons.pop(id, None)
         self._handler.connected(id)
         received = self._handler.received
@@ -420,13 +381,14 @@ class ActorClientTransport:
     def _own_channel(self, id: PeerId) -> ActorChannel:
         """A channel to a member that no other client uses."""
         connect = partial(_client_methods, self._resolve, id, self._token, self._greeting)
-        queue = reconnect_queue((self._cluster, id), self._common.settings, self._random)
-        return ActorChannel(id, self, connect, self._common, self._random, queue)
+        common = self._common
+        queue = reconnect_queue((self._greeting.cluster, id), common.settings, common.random)
+        return ActorChannel(id, self, connect, common, queue)
 
     def _new_multiplexer(self, id: PeerId) -> Multiplexer:
         greeting = msgspec.structs.replace(self._greeting, multiplexed=True)
         connect = partial(_client_methods, self._resolve, id, os.urandom(TOKEN_BYTES), greeting)
-        return Multiplexer(id, greeting, connect, self._common.settings, self._random)
+        return Multiplexer(id, greeting, connect, self._common.settings, self._common.random)
 
 
 async def _client_methods(

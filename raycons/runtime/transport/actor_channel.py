@@ -17,8 +17,8 @@ import contextlib
 import itertools
 from collections import deque
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from functools import partial
-from random import Random
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -83,11 +83,6 @@ class _ChannelBroken(Exception):
     """The channel cannot be used any more."""
 
 
-def _broken_by(error: Exception) -> _ChannelBroken:
-    # The first line names the error; the rest is Ray's advice for its own users.
-    return _ChannelBroken(f"{type(error).__name__}: {str(error).partition(chr(10))[0]}")
-
-
 def _is_interpreter_exiting(error: Exception) -> bool:
     """Whether Python refuses new work for its threads, because the process is ending.
 
@@ -97,34 +92,24 @@ def _is_interpreter_exiting(error: Exception) -> bool:
     return text.startswith("cannot schedule new futures") or text.endswith("interpreter shutdown")
 
 
+@dataclass(eq=False, repr=False)
 class ActorChannel:
     """Keeps the channel up with one task; see the head of this file."""
 
-    def __init__(
-        self,
-        id: PeerId,
-        owner: ChannelOwner,
-        connect: Callable[[], Awaitable[ActorMethods | None]],
-        common: TransportContext,
-        random: Random,
-        queue: ReconnectQueue | None = None,
-    ) -> None:
-        """`connect` returns the actor or None.
+    _id: PeerId
+    _owner: ChannelOwner
+    _connect: Callable[[], Awaitable[ActorMethods | None]]  # returns None if there is no actor
+    _common: TransportContext
+    _queue: ReconnectQueue | None = None  # to wait in while the actor is down
 
-        `queue`: where to wait while the actor is down; None: retry independently.
-        """
+    def __post_init__(self) -> None:
         self.greeting: Greeting | None = None  # of the actor; None while the channel is down
         self.version = 0  # of the protocol on this channel; set with `greeting`
-        self._id = id
-        self._owner = owner
-        self._connect = connect
-        self._common = common
-        self._random = random
-        self._queue = queue
+        self._who = f"the actor of member {self._id}"
         self._greeted = False  # whether the actor has answered the last hello
         self._calls: ActorMethods | None = None
         self._hurry = asyncio.Event()
-        self._broken: asyncio.Future[str] = common.loop.create_future()
+        self._broken: asyncio.Future[str] = self._common.loop.create_future()
         self._gathered = FairQueue()
         self._under_way: set[asyncio.Task[None]] = set()
         self._duplex = False
@@ -132,7 +117,7 @@ class ActorChannel:
         self._min_rtt_s = CALL_DEADLINE_S  # the fastest call; the actor holds most of them open
         self._pushed_at = 0.0
         self._pacing: asyncio.TimerHandle | None = None
-        self._task = start_task(self._run(), f"line to member {id}")
+        self._task = start_task(self._run(), f"line to member {self._id}")
 
     @property
     def has_stopped(self) -> bool:
@@ -270,7 +255,7 @@ class ActorChannel:
                 await self._queue.wait(self._hurry)
                 continue
             try:
-                async with asyncio.timeout(pause_s * self._random.uniform(0.5, 1.0)):
+                async with asyncio.timeout(pause_s * self._common.random.uniform(0.5, 1.0)):
                     await self._hurry.wait()
                 pause_s = settings.first_backoff_s
             except TimeoutError:
@@ -292,16 +277,16 @@ class ActorChannel:
         if self._queue is not None:
             self._queue.reached(self._hurry)
         if reply.refusal:
-            self._common.counters.reject("refused_by_other", reply.refusal, self._describe)
+            self._common.counters.reject("refused_by_other", reply.refusal, self._who)
             raise _ChannelBroken(f"refused: {reply.refusal}")
         version = common_version(self._common.versions, reply.greeting.versions)
         if version is None:
             reason = mismatch_reason(self._common.versions, reply.greeting.versions)
-            self._common.counters.reject("rejected_version", reason, self._describe)
+            self._common.counters.reject("rejected_version", reason, self._who)
             raise _ChannelBroken(reason)
         refusal = self._owner.verify_peer(self._id, reply.greeting)
         if refusal is not None:
-            self._common.counters.reject(refusal.counter, refusal.reason, self._describe)
+            self._common.counters.reject(refusal.counter, refusal.reason, self._who)
             raise _ChannelBroken(refusal.reason)
         self.greeting, self.version, self._calls = reply.greeting, version, calls
         self._duplex = reply.duplex
@@ -333,7 +318,7 @@ class ActorChannel:
                 try:
                     receiver.feed(reply.frames)
                 except Malformed as error:
-                    self._common.counters.reject("rejected_malformed", str(error), self._describe)
+                    self._common.counters.reject("rejected_malformed", str(error), self._who)
                     raise _ChannelBroken(str(error)) from error
 
     async def _call(self, method: Callable[..., Awaitable[bytes]], *arguments: bytes) -> Reply:
@@ -351,7 +336,9 @@ class ActorChannel:
         except Exception as error:  # Ray Client also raises gRPC's errors, and plain Exception
             if _is_interpreter_exiting(error):
                 raise
-            raise _broken_by(error) from error
+            # The first line names the error; the rest is Ray's advice for its own users.
+            first_line, _, _ = str(error).partition("\n")
+            raise _ChannelBroken(f"{type(error).__name__}: {first_line}") from error
 
     def _check(self, reply: Reply) -> None:
         if reply.refusal:
@@ -367,7 +354,3 @@ class ActorChannel:
         self._under_way.clear()
         self._listening.clear()
         self._common.counters["dropped_unreachable"] += self._gathered.clear()
-
-    @property
-    def _describe(self) -> str:
-        return f"the actor of member {self._id}"

@@ -119,7 +119,6 @@ class ActorClients:
         return self._reply("")
 
     def respond(self, client: ClientId, group: int, message: Any) -> None:
-        """Send `message` to a client; drop it if the client cannot receive it."""
         common = self._common
         state = self._clients.get(client)
         if state is None:
@@ -270,9 +269,8 @@ class ActorClients:
     def _add_client(self, channel: _Channel, stream: int) -> _Client:
         id, receiver = next_client_id(), FrameReceiver(self._common)
         receiver.open(CLIENTS, channel.version, partial(self._handler.client_received, id))
-        client = channel.clients[stream] = self._clients[id] = _Client(
-            id, channel, stream, receiver
-        )
+        client = _Client(id, channel, stream, receiver)
+        channel.clients[stream] = self._clients[id] = client
         self._common.counters["connections_opened"] += 1
         self._report_connected(client)
         return client

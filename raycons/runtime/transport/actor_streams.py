@@ -16,7 +16,6 @@ because a disconnect could end their leases.
 
 import asyncio
 import itertools
-import logging
 from collections.abc import Awaitable, Callable, Hashable, Iterator
 from contextlib import contextmanager
 from random import Random
@@ -31,9 +30,7 @@ from raycons.runtime.transport.contract import Greeting, Malformed, PeerId
 from raycons.runtime.transport.counters import logger
 from raycons.runtime.transport.frame_receiver import Deliver, FrameReceiver, TransportContext
 from raycons.runtime.transport.handshake import RejectionReason
-from raycons.runtime.transport.network_filter import NetworkFilter
 from raycons.runtime.transport.settings import TransportSettings
-from raycons.runtime.transport.turn import ClientTurnBatcher
 from raycons.runtime.transport.wire import HEADER_BYTES, encode_frame
 
 OPEN, DATA, CLOSE = range(3)
@@ -89,19 +86,13 @@ class Multiplexer:
     ) -> None:
         """`connect` returns calls that carry `greeting`, or None if the member has no actor."""
         self._id = id
-        self._random = random
         self._streams: dict[int, Stream] = {}
         self._numbers = itertools.count(1)
         self._retry: asyncio.TimerHandle | None = None
-        self._common = TransportContext(
-            codec=_RawCodec(),
-            turn=ClientTurnBatcher(asyncio.get_running_loop()),
-            gate=NetworkFilter(),  # injected faults apply to the frames within each stream
-            settings=replace(settings, max_frame_bytes=settings.max_frame_bytes + HEADER_BYTES),
-            greeting=greeting,
-        )
-        self._common.counters.level = logging.INFO  # the errors of operations give the reason
-        self.channel = ActorChannel(id, self, connect, self._common, random)
+        settings = replace(settings, max_frame_bytes=settings.max_frame_bytes + HEADER_BYTES)
+        # Without a gate, because injected faults apply to the frames within each stream.
+        self._common = TransportContext(greeting, _RawCodec(), random, None, settings)
+        self.channel = ActorChannel(id, self, connect, self._common)
 
     def add(self, stream: Stream) -> int:
         """Open a stream as soon as the channel is up; returns its number."""
@@ -129,13 +120,11 @@ class Multiplexer:
         return next(iter(self._streams.values())).owner.verify_peer(id, greeting)
 
     def channel_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
-        """The channel is up."""
         for number in self._streams:
             self.send(OPEN, number)
         return self._received
 
     def channel_closed(self, id: PeerId, reason: str) -> None:
-        """The channel broke, or could not be opened."""
         for stream in [*self._streams.values()]:
             if stream.number in self._streams:  # a handler may have stopped it
                 self._lose(stream, reason)
@@ -159,8 +148,9 @@ class Multiplexer:
         elif kind == CLOSE:
             self._lose(stream, f"refused: {body.decode(errors='replace')}")
             if self._retry is None:
-                pause_s = self._common.settings.max_backoff_s * self._random.uniform(0.5, 1.0)
-                self._retry = self._common.loop.call_later(pause_s, self._reopen)
+                common = self._common
+                pause_s = common.settings.max_backoff_s * common.random.uniform(0.5, 1.0)
+                self._retry = common.loop.call_later(pause_s, self._reopen)
 
     def _reopen(self) -> None:
         self._retry = None

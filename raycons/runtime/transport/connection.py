@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import os
 import socket
+from collections.abc import Iterable
 from typing import Protocol, cast
 
 from raycons.runtime.system.processes import has_ended
@@ -28,9 +29,7 @@ class ConnectionOwner(Protocol):
     """Creates connections, and learns about their state."""
 
     def made(self, connection: Connection) -> bool:
-        """The socket is open; return False if too many connections have not completed their
-        greeting.
-        """
+        """The socket is open; return False if too many connections are still unauthenticated."""
 
     def opened(self, connection: Connection, peer: Greeting) -> Deliver | None:
         """The greeting is complete; return the handler of the messages, if any will follow."""
@@ -275,6 +274,16 @@ class Connection(asyncio.Protocol):
             return self._who
         name = f"member {self.peer_id}" if self.peer_id else "a client"
         return f"{name} at {self._who}"
+
+
+async def close_all(connections: Iterable[Connection], timeout_s: float) -> None:
+    """Close these connections. A peer that does not read could delay the last write for ever."""
+    if closing := [*connections]:
+        for connection in closing:
+            connection.close()
+        await asyncio.wait([connection.ended for connection in closing], timeout=timeout_s)
+        for connection in closing:
+            connection.abort()
 
 
 def prepare_socket(sock: socket.socket | None, dead_host_s: int) -> None:

@@ -10,7 +10,7 @@ Rules of this interface:
   `turn_over` leave together.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
@@ -43,9 +43,7 @@ class Address(NamedTuple):
 
 
 class UnknownKind(Exception):
-    """A frame of a kind that this version does not know; it is counted and skipped, for
-    upgrades.
-    """
+    """A frame of a kind that only a later version knows; it is counted and skipped."""
 
 
 class Malformed(Exception):
@@ -185,12 +183,13 @@ class ClientTransport(Protocol):
         """Why the last attempt to reach a member failed; None: it did not fail."""
 
     def flush(self) -> None:
-        """Write the messages of this turn now, if possible, because the rest of the turn takes
-        time.
-        """
+        """Write the messages of this turn now if possible, because its rest takes time."""
 
     def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:
         """Keep connections to these members, at these addresses."""
 
     async def close(self) -> None:
         """Close all connections."""
+
+
+MakeTransport = Callable[[ClientHandler], ClientTransport]

@@ -36,9 +36,9 @@ NAMES = (
 class Counters(dict[str, int]):
     """The counters by name. Rejections are also logged, at most one of each kind a second."""
 
-    def __init__(self) -> None:
+    def __init__(self, level: int) -> None:
         super().__init__((name, 0) for name in NAMES)
-        self.level = logging.WARNING  # of the log lines
+        self._level = level  # of the log lines
         self._quiet_until: dict[str, float] = {}
 
     def reject(self, name: str, reason: str, who: str) -> None:
@@ -47,4 +47,4 @@ class Counters(dict[str, int]):
         now = time.monotonic()
         if now >= self._quiet_until.get(name, 0.0):
             self._quiet_until[name] = now + 1.0
-            logger.log(self.level, "connection with %s ended: %s (%s)", who, reason, name)
+            logger.log(self._level, "connection with %s ended: %s (%s)", who, reason, name)

@@ -1,12 +1,16 @@
 """A client's transport that is chosen, or replaced, when more is known of the members."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from raycons.runtime.transport.blocking_connection import BlockingConnection, BlockingDialer
-from raycons.runtime.transport.contract import Address, ClientHandler, ClientTransport, PeerId
-
-MakeTransport = Callable[[ClientHandler], ClientTransport]
+from raycons.runtime.transport.contract import (
+    Address,
+    ClientHandler,
+    ClientTransport,
+    MakeTransport,
+    PeerId,
+)
 
 
 class DeferredClientTransport:
@@ -33,7 +37,7 @@ class DeferredClientTransport:
         self.send, self.flush = chosen.send, chosen.flush  # type: ignore[method-assign]
 
     def send(self, member: PeerId, message: Any) -> None:
-        """See ClientTransport; the chosen one's method replaces this."""
+        """The chosen transport's method replaces this."""
 
     def why_unreachable(self, member: PeerId) -> str | None:
         return None if self._chosen is None else self._chosen.why_unreachable(member)

@@ -3,15 +3,14 @@
 import asyncio
 import ssl
 from collections.abc import Callable
-from random import Random
 from typing import Any
 
 from raycons.runtime.transport import resolving
 from raycons.runtime.transport.connection import Connection
 from raycons.runtime.transport.contract import Address
+from raycons.runtime.transport.frame_receiver import TransportContext
 from raycons.runtime.transport.local import connect_locally
 from raycons.runtime.transport.reconnect_queue import ReconnectQueue
-from raycons.runtime.transport.settings import TransportSettings
 from raycons.runtime.transport.tasks import start_task
 from raycons.util.backoff import doubled
 
@@ -30,10 +29,9 @@ class Dialer:
         self,
         address: Address,
         make: Callable[[], Connection],
+        common: TransportContext,
+        context: ssl.SSLContext | None,
         *,
-        settings: TransportSettings,
-        random: Random,
-        context: ssl.SSLContext | None = None,
         failed: Callable[[str], None] | None = None,
         may_dial: Callable[[], bool] = lambda: True,
         refused_backoff_s: float = 0.0,
@@ -46,12 +44,12 @@ class Dialer:
         """
         self.address = address  # may be changed; the next attempt uses it
         self._make = make
-        self._settings = settings
-        self._random = random
+        self._settings = common.settings
+        self._random = common.random
         self._context = context
         self._failed = failed
         self._may_dial = may_dial
-        self._refused_backoff_s = max(refused_backoff_s, settings.max_backoff_s)
+        self._refused_backoff_s = max(refused_backoff_s, common.settings.max_backoff_s)
         self._queue_for = queue_for
         self._queue: ReconnectQueue | None = None
         self._hurry = asyncio.Event()

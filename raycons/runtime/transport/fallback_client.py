@@ -13,15 +13,20 @@ is called between the two.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from typing import Any
 
 from raycons.runtime.transport.blocking_connection import BlockingConnection, BlockingDialer
-from raycons.runtime.transport.contract import Address, ClientHandler, ClientTransport, PeerId
+from raycons.runtime.transport.contract import (
+    Address,
+    ClientHandler,
+    MakeTransport,
+    PeerId,
+)
 from raycons.runtime.transport.tasks import start_task
 
 GRACE_S = 3.0  # a killed member listens again within two seconds
 
-MakeTransport = Callable[[ClientHandler], ClientTransport]
 AcceptsConnections = Callable[[Address], Awaitable[bool]]
 
 
@@ -49,13 +54,11 @@ class FallbackClientTransport:
         self._patience_s = GRACE_S if patience_s is None else patience_s
         self._known: dict[PeerId, Address] = {}
         self._by_socket: set[PeerId] = set()  # members that a socket is open to
-        # members to which messages are sent over actor calls
-        self._by_call: set[PeerId] = set()
+        self._by_call: set[PeerId] = set()  # members that get their messages over actor calls
         self._called: set[PeerId] = set()  # members that actor calls are tried for
-        # the wait for each member without a socket
-        self._waits: dict[PeerId, asyncio.Task[None]] = {}
-        self._sockets = sockets(_TransportHandler(handler, self._socket_opened, self._socket_lost))
-        self._calls = calls(_TransportHandler(handler, self._call_opened, self._call_lost))
+        self._waits: dict[PeerId, asyncio.Task[None]] = {}  # for each member without a socket
+        self._sockets = sockets(_Handler(self._socket_opened, handler.received, self._socket_lost))
+        self._calls = calls(_Handler(self._call_opened, handler.received, self._call_lost))
 
     # --- ClientTransport --------------------------------------------------------------------------
 
@@ -69,7 +72,6 @@ class FallbackClientTransport:
             self._calls.flush()
 
     def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:
-        """Keep connections to these members, and close all others."""
         for id in self._known.keys() - addresses.keys():
             self._by_socket.discard(id)
             self._stop_actor_calls(id)
@@ -167,21 +169,10 @@ class FallbackClientTransport:
             self._handler.lost(member)
 
 
-class _TransportHandler:
+@dataclass(frozen=True)
+class _Handler:
     """The handler of one of the two transports."""
 
-    def __init__(
-        self,
-        handler: ClientHandler,
-        opened: Callable[[PeerId], None],
-        ended: Callable[[PeerId], None],
-    ) -> None:
-        self._opened = opened
-        self._ended = ended
-        self.received = handler.received  # without a detour, because messages are frequent
-
-    def connected(self, member: PeerId) -> None:
-        self._opened(member)
-
-    def lost(self, member: PeerId) -> None:
-        self._ended(member)
+    connected: Callable[[PeerId], None]
+    received: Callable[[PeerId, Any], None]  # the client's own, because messages are frequent
+    lost: Callable[[PeerId], None]

@@ -1,39 +1,44 @@
 """The checks between a stream of bytes and the handler of its messages."""
 
 import asyncio
+import logging
 from collections.abc import Callable
+from random import Random
 from typing import Any
 
 from raycons.runtime.transport.contract import Codec, Greeting, PeerId, UnknownKind
 from raycons.runtime.transport.counters import Counters
 from raycons.runtime.transport.network_filter import NetworkFilter
 from raycons.runtime.transport.settings import TransportSettings
-from raycons.runtime.transport.turn import TurnBatcher
+from raycons.runtime.transport.turn import ClientTurnBatcher, TurnBatcher
 from raycons.runtime.transport.wire import FrameParser
 
 Deliver = Callable[[int, Any], None]  # group, message
 
 
 class TransportContext:
-    """What all connections of one transport share."""
+    """What all connections of one transport share; create it on the loop that will run them."""
 
     def __init__(
         self,
-        *,
-        codec: Codec,
-        turn: TurnBatcher,
-        gate: NetworkFilter,
-        settings: TransportSettings,
         greeting: Greeting,
+        codec: Codec,
+        random: Random,
+        gate: NetworkFilter | None,
+        settings: TransportSettings | None,
+        turn_over: Callable[[], None] | None = None,
     ) -> None:
-        self.codec = codec
-        self.turn = turn
-        self.gate = gate
-        self.settings = settings
+        """`turn_over` is that of a member's handler; a client has none."""
         self.incarnation = greeting.incarnation  # frames to this side must name it; 0 for a client
         self.versions = greeting.versions
-        self.counters = Counters()
-        self.loop = asyncio.get_running_loop()
+        self.codec = codec
+        self.random = random  # for the jitter between attempts to connect
+        self.gate = gate or NetworkFilter()
+        self.settings = settings or TransportSettings()
+        self.loop = loop = asyncio.get_running_loop()
+        self.turn = TurnBatcher(loop, turn_over) if turn_over else ClientTurnBatcher(loop)
+        # In a client, the errors of operations give the reason for a rejection.
+        self.counters = Counters(logging.WARNING if turn_over else logging.INFO)
 
 
 class FrameReceiver:
@@ -78,9 +83,7 @@ class FrameReceiver:
         self._deliver = None
 
     def feed(self, data: bytes) -> None:
-        """Deliver the messages that `data` completes; raises Malformed, which ends the
-        connection.
-        """
+        """Deliver the messages that `data` completes; Malformed ends the connection."""
         self._counters["bytes_received"] += len(data)
         try:
             self._parser.feed(data)

@@ -5,6 +5,8 @@ of the peer. A newer incarnation replaces everything before it. An older or equa
 opening of the store is a twin, and is rejected.
 """
 
+from dataclasses import dataclass
+
 from raycons.runtime.transport.connection import Connection
 from raycons.runtime.transport.contract import Greeting
 from raycons.runtime.transport.liveness import LivenessWatch
@@ -20,18 +22,15 @@ def same_incarnation(one: Greeting, other: Greeting) -> bool:
     )
 
 
+@dataclass(slots=True)
 class PeerLink:
     """The live connections with one incarnation of one peer."""
 
-    __slots__ = ("accepted", "dialed", "greeting", "liveness_watch", "pipe")
-
-    def __init__(self) -> None:
-        self.greeting: Greeting | None = None  # of the incarnation that is connected, or was last
-        self.dialed: Connection | None = None
-        self.accepted: Connection | None = None
-        self.pipe: Connection | None = None  # the connection to send on; None: not connected
-        # Watches that incarnation's liveness socket, while connected.
-        self.liveness_watch: LivenessWatch | RemoteLivenessWatch | None = None
+    greeting: Greeting | None = None  # of the incarnation that is connected, or was last
+    dialed: Connection | None = None
+    accepted: Connection | None = None
+    pipe: Connection | None = None  # the connection to send on; None: not connected
+    liveness_watch: LivenessWatch | RemoteLivenessWatch | None = None  # while it is connected
 
     def is_duplicate(self, greeting: Greeting) -> bool:
         """Whether `greeting` is from another holder of the connected identity."""
@@ -43,22 +42,18 @@ class PeerLink:
     def replaces(self, greeting: Greeting) -> bool:
         """Whether `greeting` is from a restarted peer whose old incarnation is still connected."""
         current = self.greeting
-        return (
-            self.pipe is not None
-            and current is not None
-            and not same_incarnation(current, greeting)
-        )
+        if self.pipe is None or current is None:
+            return False
+        return not same_incarnation(current, greeting)
 
-    def attach_dialed(self, connection: Connection) -> Connection | None:
-        """Add a connection that this side dialed; return the one that it replaces, if any."""
-        former, self.dialed = self.dialed, connection
-        self._choose_pipe(connection)
-        return former
-
-    def attach_accepted(self, connection: Connection) -> Connection | None:
-        """Add a connection that the peer dialed; return the one that it replaces, if any."""
-        former, self.accepted = self.accepted, connection
-        self._choose_pipe(connection)
+    def attach(self, connection: Connection) -> Connection | None:
+        """Add a connection; return the one in the same direction that it replaces, if any."""
+        if connection.dialed:
+            former, self.dialed = self.dialed, connection
+        else:
+            former, self.accepted = self.accepted, connection
+        self.greeting = connection.peer
+        self.pipe = self.dialed or self.accepted
         return former
 
     def detach(self, connection: Connection) -> bool:
@@ -86,7 +81,3 @@ class PeerLink:
         if self.liveness_watch is not None:
             self.liveness_watch.release()
             self.liveness_watch = None
-
-    def _choose_pipe(self, connection: Connection) -> None:
-        self.greeting = connection.peer
-        self.pipe = self.dialed or self.accepted

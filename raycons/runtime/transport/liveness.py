@@ -180,11 +180,9 @@ class LivenessWatch(asyncio.Protocol):
             self._transport.close()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """The socket is watched."""
         self._transport = transport
 
     def connection_lost(self, error: Exception | None) -> None:
-        """One of the ends is closed."""
         self._transport = None
         cut, self._cut = self._cut, None
         if cut is not None:

@@ -42,9 +42,7 @@ class NetworkFilter:
         clients: bool = False,
         direction: FilterDirection = FilterDirection.BOTH,
     ) -> None:
-        """Cut off these peers (None: all), and clients if requested, in addition to existing
-        cuts.
-        """
+        """Also cut off these peers (None: all), and clients if requested."""
         if peers is None:
             self._everyone |= direction
         for peer in peers or ():
@@ -67,9 +65,8 @@ class NetworkFilter:
 
     def drops_to(self, peer: PeerId) -> bool:
         """Whether a frame to `peer` (CLIENTS: a client) is dropped."""
-        return self._random.random() < self._lost_out or FilterDirection.OUT in self._direction(
-            peer
-        )
+        is_lost = self._random.random() < self._lost_out
+        return is_lost or FilterDirection.OUT in self._direction(peer)
 
     def drops_from(self, peer: PeerId) -> bool:
         """Whether a frame from `peer` (CLIENTS: a client) is dropped."""

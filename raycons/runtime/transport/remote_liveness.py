@@ -7,7 +7,6 @@ the member's memory (see `liveness`). Nothing is sent after the greeting.
 
 import ssl
 from collections.abc import Callable
-from random import Random
 
 import msgspec
 
@@ -26,10 +25,8 @@ class RemoteLivenessWatch:
         own: Greeting,
         member: Greeting,
         cut: Callable[[], None],
-        *,
         secret: bytes,
         common: TransportContext,
-        random: Random,
         context: ssl.SSLContext | None,
     ) -> None:
         """`cut` is called when `member` ends, unless `release` came first."""
@@ -41,9 +38,8 @@ class RemoteLivenessWatch:
         self._dialer = Dialer(
             Address(*member.address),
             lambda: Connection(self, common, Handshake.dialing(greeting, secret, self._verify)),
-            settings=common.settings,
-            random=random,
-            context=context,
+            common,
+            context,
         )
 
     def release(self) -> None:
@@ -58,20 +54,18 @@ class RemoteLivenessWatch:
             return None
         return RejectionReason("rejected_identity", "this is not the process to watch")
 
-    # --- Owner ------------------------------------------------------------------------------------
+    # --- ConnectionOwner --------------------------------------------------------------------------
 
     def made(self, connection: Connection) -> bool:
-        """The socket is open."""
         self._connection = connection
         if self._cut is None:
             connection.abort()
         return True
 
     def opened(self, connection: Connection, peer: Greeting) -> None:
-        """The greeting is complete."""
+        """No frames follow."""
 
     def ended(self, connection: Connection) -> None:
-        """The connection has ended."""
         self._connection = None
         if connection.peer is not None and self._cut is not None:
             self._cut()

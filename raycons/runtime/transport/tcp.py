@@ -22,7 +22,7 @@ import msgspec
 from raycons.runtime.system import LINUX
 from raycons.runtime.transport import files
 from raycons.runtime.transport.clients import next_client_id, too_many_clients_message
-from raycons.runtime.transport.connection import Connection
+from raycons.runtime.transport.connection import Connection, close_all
 from raycons.runtime.transport.contract import (
     Address,
     ClientId,
@@ -42,10 +42,6 @@ from raycons.runtime.transport.network_filter import CLIENTS, NetworkFilter
 from raycons.runtime.transport.ports import BACKLOG, listen_on_first_free, wildcard_host
 from raycons.runtime.transport.remote_liveness import RemoteLivenessWatch
 from raycons.runtime.transport.settings import TransportSettings
-from raycons.runtime.transport.tcp_client import TcpClientTransport
-from raycons.runtime.transport.turn import TurnBatcher
-
-__all__ = ["TcpClientTransport", "TcpMemberTransport"]
 
 
 class TcpMemberTransport:
@@ -56,33 +52,18 @@ class TcpMemberTransport:
         greeting: Greeting,
         secret: bytes,
         handler: MemberHandler,
-        codec: Codec,
-        *,
-        gate: NetworkFilter,
-        settings: TransportSettings,
-        random: Random,
+        common: TransportContext,
         client_context: ssl.SSLContext | None,
     ) -> None:
-        """Does not listen yet: see `create`."""
         self.address = Address("", 0)
-        self.gate = gate
+        self.common = common  # public for `ActorClients`, which may run beside this transport
+        self.gate, self.counters, self.flush = common.gate, common.counters, common.turn.flush
         self._greeting = greeting
         self._secret = secret
         self._handler = handler
-        self._encode = codec.encode
-        self._settings = settings
-        self._random = random
+        self._encode = common.codec.encode
+        self._settings = common.settings
         self._client_context = client_context
-        self.common = (
-            TransportContext(  # public for `ActorClients`, which may run beside this transport
-                codec=codec,
-                turn=TurnBatcher(asyncio.get_running_loop(), handler.turn_over),
-                gate=gate,
-                settings=settings,
-                greeting=greeting,
-            )
-        )
-        self.counters = self.common.counters
         self._server: asyncio.Server | None = None
         self._local_server: asyncio.Server | None = None
         self._liveness_socket: LivenessSocket | None = None
@@ -118,16 +99,8 @@ class TcpMemberTransport:
         address in `greeting` is filled in. `random` provides the jitter between attempts to
         connect. Raises TransportError if no port is free.
         """
-        transport = cls(
-            greeting,
-            secret,
-            handler,
-            codec,
-            gate=gate or NetworkFilter(),
-            settings=settings or TransportSettings(),
-            random=random,
-            client_context=client_context,
-        )
+        common = TransportContext(greeting, codec, random, gate, settings, handler.turn_over)
+        transport = cls(greeting, secret, handler, common, client_context)
         listened = host if host is not None else wildcard_host(advertised_host)
         await transport._listen(listened, advertised_host, tuple(ports), server_context)
         return transport
@@ -135,7 +108,6 @@ class TcpMemberTransport:
     # --- MemberTransport --------------------------------------------------------------------------
 
     def send(self, to: PeerId, group: int, message: Any) -> None:
-        """Send to a peer, or drop and count."""
         link = self._links.get(to)
         if link is None or link.pipe is None:
             self.counters["dropped_unreachable"] += 1
@@ -147,7 +119,6 @@ class TcpMemberTransport:
         link.pipe.send(kind, group, body)
 
     def respond(self, client: ClientId, group: int, message: Any) -> None:
-        """Send `message` to a client; drop it if the client cannot receive it."""
         connection = self._clients.get(client)
         if connection is None:
             self.counters["dropped_unreachable"] += 1
@@ -165,9 +136,6 @@ class TcpMemberTransport:
     def is_connected(self, client: ClientId) -> bool:
         """See `MemberTransport`: TCP closes the connection after `dead_host_s` of silence."""
         return client in self._clients and not (self.gate.closed and self.gate.separates(CLIENTS))
-
-    def flush(self) -> None:
-        self.common.turn.flush()
 
     def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:
         """Keep connections to these peers, at these addresses.
@@ -202,15 +170,7 @@ class TcpMemberTransport:
         self._known = {}
         for link in self._links.values():
             link.stop_watching()
-        connections = list(self._connections)
-        for connection in connections:
-            connection.close()
-        ended = [connection.ended for connection in connections]
-        if ended:
-            # A peer that does not read could delay the last write: do not wait for it.
-            await asyncio.wait(ended, timeout=self._settings.connect_timeout_s)
-            for connection in connections:
-                connection.abort()
+        await close_all(self._connections, self._settings.connect_timeout_s)
         if self._liveness_socket is not None:
             self._liveness_socket.close()
 
@@ -256,9 +216,8 @@ class TcpMemberTransport:
         return Dialer(
             address,
             partial(self._dial, id),
-            settings=self._settings,
-            random=self._random,
-            context=self._client_context,
+            self.common,
+            self._client_context,
             may_dial=lambda: not (self.gate.closed and self.gate.separates(id)),
         )
 
@@ -292,10 +251,9 @@ class TcpMemberTransport:
             return RejectionReason("rejected_admission", reason_of_member)
         return None
 
-    # --- Owner ------------------------------------------------------------------------------------
+    # --- ConnectionOwner --------------------------------------------------------------------------
 
     def made(self, connection: Connection) -> bool:
-        """The socket is open."""
         self._connections.add(connection)
         if self._closed:
             connection.abort()
@@ -308,7 +266,6 @@ class TcpMemberTransport:
         return True
 
     def opened(self, connection: Connection, peer: Greeting) -> Deliver | None:
-        """The greeting is complete."""
         self._strangers.discard(connection)
         if self._closed or (connection.dialed and connection.dialed not in self._dialers):
             connection.abort()
@@ -319,7 +276,6 @@ class TcpMemberTransport:
         return self._open_peer(connection, peer) if peer.id else self._open_client(connection)
 
     def ended(self, connection: Connection) -> None:
-        """The connection has ended."""
         self._strangers.discard(connection)
         self._connections.discard(connection)
         client = self._client_ids.pop(connection, None)
@@ -342,19 +298,11 @@ class TcpMemberTransport:
         if local.is_in_reach or not peer.accepts_watches:
             return local
         return RemoteLivenessWatch(
-            self._greeting,
-            peer,
-            died,
-            secret=self._secret,
-            common=self.common,
-            random=self._random,
-            context=self._client_context,
+            self._greeting, peer, died, self._secret, self.common, self._client_context
         )
 
     def _died(self, peer: PeerId) -> None:
-        """The process at the other end of all connections with `peer` has ended, though they are
-        open.
-        """
+        """The process of `peer` has ended, though its connections are still open."""
         for connection in self._links[peer].clear():
             connection.abort()
         if peer not in self._known:
@@ -372,9 +320,7 @@ class TcpMemberTransport:
 
     def _open_peer(self, connection: Connection, peer: Greeting) -> Deliver | None:
         link = self._links.setdefault(peer.id, PeerLink())
-        if link.is_duplicate(
-            peer
-        ):  # the other holder connected while this one was still in its greeting
+        if link.is_duplicate(peer):  # the other holder connected during this one's greeting
             connection.reject("rejected_identity", "another process with this identity came first")
             return None
         if link.replaces(peer):
@@ -383,8 +329,7 @@ class TcpMemberTransport:
                 former.abort()
             self._handler.lost(peer.id)
         was_connected = link.pipe is not None
-        attach = link.attach_dialed if connection.dialed else link.attach_accepted
-        replaced = attach(connection)
+        replaced = link.attach(connection)
         if replaced is not None:
             replaced.close()
         dialer = self._dialers.get(peer.id)

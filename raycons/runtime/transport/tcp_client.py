@@ -1,7 +1,5 @@
 """A client over TCP: one connection to every known member."""
 
-import asyncio
-import logging
 import os
 import ssl
 import weakref
@@ -11,7 +9,7 @@ from random import Random
 from typing import Any
 
 from raycons.runtime.transport.blocking_connection import BlockingConnection, dial
-from raycons.runtime.transport.connection import Connection
+from raycons.runtime.transport.connection import Connection, close_all
 from raycons.runtime.transport.contract import Address, ClientHandler, Codec, Greeting, PeerId
 from raycons.runtime.transport.dialer import Dialer
 from raycons.runtime.transport.frame_receiver import Deliver, TransportContext
@@ -19,7 +17,6 @@ from raycons.runtime.transport.handshake import Handshake, RejectionReason
 from raycons.runtime.transport.network_filter import NetworkFilter
 from raycons.runtime.transport.reconnect_queue import reconnect_queue
 from raycons.runtime.transport.settings import TransportSettings
-from raycons.runtime.transport.turn import ClientTurnBatcher
 
 _transports: weakref.WeakSet[TcpClientTransport] = weakref.WeakSet()
 
@@ -50,39 +47,24 @@ class TcpClientTransport:
         client_context: ssl.SSLContext | None = None,
     ) -> None:
         """`greeting` names the cluster, with id 0; `group` is the group that messages are for."""
-        self.gate = gate or NetworkFilter()
+        self._common = common = TransportContext(greeting, codec, random, gate, settings)
+        self.gate, self.counters, self.flush = common.gate, common.counters, common.turn.flush
         self._greeting = greeting
         self._secret = secret
         self._handler = handler
         self._encode = codec.encode
-        self._random = random
         self._group = group
-        self._settings = settings or TransportSettings()
         self._context = client_context
-        self._common = TransportContext(
-            codec=codec,
-            turn=ClientTurnBatcher(asyncio.get_running_loop()),
-            gate=self.gate,
-            settings=self._settings,
-            greeting=greeting,
-        )
-        self.flush = self._common.turn.flush
-        self.counters = self._common.counters
-        self.counters.level = logging.INFO  # the errors of operations give the reason
         self._dialers: dict[PeerId, Dialer] = {}
-        self._known: dict[PeerId, Address] = {}
         self._pipes: dict[PeerId, Connection] = {}
         self._connections: set[Connection] = set()  # all that have not ended
-        # members that were reported to the handler as unreachable
-        self._reported: set[PeerId] = set()
-        self._reasons: dict[PeerId, str] = {}
+        self._reasons: dict[PeerId, str] = {}  # of the members that were reported as lost
         self._closed = False
         _transports.add(self)
 
     # --- ClientTransport --------------------------------------------------------------------------
 
     def send(self, member: PeerId, message: Any) -> None:
-        """Send, or drop and count."""
         connection = self._pipes.get(member)
         if connection is None:
             self.counters["dropped_unreachable"] += 1
@@ -94,21 +76,18 @@ class TcpClientTransport:
         connection.send(kind, self._group, body)
 
     def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:
-        """Keep connections to these members, and close all others."""
-        for id in self._known.keys() - addresses.keys():
+        for id in self._dialers.keys() - addresses.keys():
             self._dialers.pop(id).stop()
             connection = self._pipes.pop(id, None)
             if connection is not None:
                 connection.close()
-            self._reported.discard(id)
             self._reasons.pop(id, None)
         for id, address in addresses.items():
             if id not in self._dialers:
                 self._dialers[id] = self._dialer(id, address)
-            elif self._known[id] != address:
+            elif self._dialers[id].address != address:
                 self._dialers[id].address = address
                 self._dialers[id].retry_now()
-        self._known = dict(addresses)
 
     async def close(self) -> None:
         """Close all connections; the handler is not called after this."""
@@ -116,28 +95,18 @@ class TcpClientTransport:
         for dialer in self._dialers.values():
             dialer.stop()
         self._dialers.clear()
-        self._known = {}
         self._pipes.clear()
-        connections = list(self._connections)
-        for connection in connections:
-            connection.close()
-        if connections:
-            ended = [connection.ended for connection in connections]
-            await asyncio.wait(ended, timeout=self._settings.connect_timeout_s)
-            for connection in connections:
-                connection.abort()
+        await close_all(self._connections, self._common.settings.connect_timeout_s)
 
     def why_unreachable(self, member: PeerId) -> str | None:
-        """Why the last attempt to reach a member failed; None: it did not fail."""
         return self._reasons.get(member)
 
     async def dial_blocking(self, member: PeerId, timeout_s: float) -> BlockingConnection | None:
         """See `BlockingDialer`; TLS needs the loop."""
         if member not in self._pipes or self._context is not None or self.gate.closed:
             return None
-        return await dial(
-            self._known[member], self._handshake(member), self._common, self._group, timeout_s
-        )
+        address = self._dialers[member].address
+        return await dial(address, self._handshake(member), self._common, self._group, timeout_s)
 
     def detach_after_fork(self) -> None:
         """In a forked child: leave the connections to the parent."""
@@ -147,16 +116,16 @@ class TcpClientTransport:
     # --- connections ------------------------------------------------------------------------------
 
     def _dialer(self, id: PeerId, address: Address) -> Dialer:
+        settings = self._common.settings
         return Dialer(
             address,
             partial(self._dial, id),
-            settings=self._settings,
-            random=self._random,
-            context=self._context,
+            self._common,
+            self._context,
             failed=partial(self._unreachable, id),
             may_dial=lambda: not (self.gate.closed and self.gate.separates(id)),
-            refused_backoff_s=self._settings.refused_backoff_s,
-            queue_for=partial(reconnect_queue, settings=self._settings, random=self._random),
+            refused_backoff_s=settings.refused_backoff_s,
+            queue_for=partial(reconnect_queue, settings=settings, random=self._common.random),
         )
 
     def _dial(self, id: PeerId) -> Connection:
@@ -177,28 +146,25 @@ class TcpClientTransport:
         """Inform the handler, once until the member is connected again."""
         if self._closed or id not in self._dialers:
             return
+        first = id not in self._reasons
         self._reasons[id] = reason
-        if id not in self._reported:
-            self._reported.add(id)
+        if first:
             self._handler.lost(id)
 
-    # --- Owner ------------------------------------------------------------------------------------
+    # --- ConnectionOwner --------------------------------------------------------------------------
 
     def made(self, connection: Connection) -> bool:
-        """The socket is open."""
         self._connections.add(connection)
         if self._closed:
             connection.abort()
         return True
 
     def opened(self, connection: Connection, peer: Greeting) -> Deliver | None:
-        """The greeting is complete."""
         id = peer.id
         if self._closed or id not in self._dialers:
             connection.abort()
             return None
         self._pipes[id] = connection
-        self._reported.discard(id)
         self._reasons.pop(id, None)
         self._handler.connected(id)
         received = self._handler.received
@@ -209,7 +175,6 @@ class TcpClientTransport:
         return deliver
 
     def ended(self, connection: Connection) -> None:
-        """The connection has ended."""
         self._connections.discard(connection)
         id = connection.dialed
         if self._pipes.get(id) is connection:

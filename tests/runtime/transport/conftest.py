@@ -19,7 +19,8 @@ from raycons.runtime.transport.contract import (
 )
 from raycons.runtime.transport.network_filter import NetworkFilter
 from raycons.runtime.transport.settings import TransportSettings
-from raycons.runtime.transport.tcp import TcpClientTransport, TcpMemberTransport
+from raycons.runtime.transport.tcp import TcpMemberTransport
+from raycons.runtime.transport.tcp_client import TcpClientTransport
 from raycons.runtime.transport.versions import VersionRange
 from tests.waiting import wait_until
 

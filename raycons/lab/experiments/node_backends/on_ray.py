@@ -30,7 +30,7 @@ from raycons.runtime.client.background import background
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, ClientTransport, Greeting
-from raycons.runtime.transport.tcp import TcpClientTransport
+from raycons.runtime.transport.tcp_client import TcpClientTransport
 from raycons.runtime.transport.tls import ray_tls_contexts
 
 
