@@ -35,10 +35,14 @@ MAX_NAME_BYTES = 1024
 _ONE = PermitRequest(1)
 
 
-class _Limiter:
-    def __init__(self, terms: RateLimitSpec) -> None:
+class _Limiter[C]:
+    def __init__(self, cluster: C, terms: RateLimitSpec) -> None:
+        self._cluster = cluster
         self._terms = terms
         self._burst = terms.rules[-1].limit
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self._cluster, self._terms)
 
     @property
     def name(self) -> str:
@@ -71,19 +75,12 @@ class _Limiter:
         return f"{kind}({self.name!r}, {rule.limit}, per={rule.per_us / 1e6:g}{burst})"
 
 
-class AsyncLimiter(_Limiter):
+class AsyncLimiter(_Limiter["AsyncLimiters"]):
     """A shared rate limit, returned by `cluster.limiter(name, limit, per=seconds)`.
 
     Entering its `async with` block takes one permit. It can be passed to tasks, actors and units,
     where `with` also works.
     """
-
-    def __init__(self, cluster: AsyncLimiters, terms: RateLimitSpec) -> None:
-        super().__init__(terms)
-        self._cluster = cluster
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return AsyncLimiter, (self._cluster, self._terms)
 
     async def take(
         self, n: int = 1, *, blocking: bool = True, timeout: float | None = None
@@ -135,19 +132,12 @@ class AsyncLimiter(_Limiter):
 
 
 @inherit_docstrings(AsyncLimiter)
-class Limiter(_Limiter):
+class Limiter(_Limiter["Limiters"]):
     """A shared rate limit, returned by `cluster.limiter(name, limit, per=seconds)`.
 
     Entering its `with` block takes one permit; coroutines use `async with`. Threads can share it,
     and it can be passed to tasks, actors and units.
     """
-
-    def __init__(self, cluster: Limiters, terms: RateLimitSpec) -> None:
-        super().__init__(terms)
-        self._cluster = cluster
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return Limiter, (self._cluster, self._terms)
 
     def take(self, n: int = 1, *, blocking: bool = True, timeout: float | None = None) -> bool:
         return self._take(self._check_arguments(n, blocking, timeout))
@@ -180,8 +170,11 @@ class Limiter(_Limiter):
         return self
 
 
-class _Reservation(NotPicklable):
-    def __init__(self, terms: RateLimitSpec, permits: int, receipt: PermitReceipt) -> None:
+class _Reservation[C](NotPicklable):
+    def __init__(
+        self, cluster: C, terms: RateLimitSpec, permits: int, receipt: PermitReceipt
+    ) -> None:
+        self._cluster = cluster
         self._terms = terms
         self._permits = permits
         self._receipt = receipt
@@ -214,17 +207,11 @@ class _Reservation(NotPicklable):
         return "the limiter, and reserve the permits there"
 
 
-class AsyncReservation(_Reservation):
+class AsyncReservation(_Reservation["AsyncLimiters"]):
     """Permits taken as an estimate, returned by `limiter.reserve(n)`.
 
     The estimate applies unless you correct it.
     """
-
-    def __init__(
-        self, cluster: AsyncLimiters, terms: RateLimitSpec, permits: int, receipt: PermitReceipt
-    ) -> None:
-        super().__init__(terms, permits, receipt)
-        self._cluster = cluster
 
     async def correct(self, n: int, *, timeout: float | None = None) -> None:
         """Replace the estimate with `n` permits; 0 refunds them all. Never waits for permits.
@@ -240,17 +227,11 @@ class AsyncReservation(_Reservation):
 
 
 @inherit_docstrings(AsyncReservation)
-class Reservation(_Reservation):
+class Reservation(_Reservation["Limiters"]):
     """Permits taken as an estimate, returned by `limiter.reserve(n)`.
 
     The estimate applies unless you correct it.
     """
-
-    def __init__(
-        self, cluster: Limiters, terms: RateLimitSpec, permits: int, receipt: PermitReceipt
-    ) -> None:
-        super().__init__(terms, permits, receipt)
-        self._cluster = cluster
 
     def correct(self, n: int, *, timeout: float | None = None) -> None:
         limits = self._cluster._process_pools()

@@ -222,11 +222,8 @@ class PermitPools:
                 return None
             pool, now = account.pool, boottime()
             if not pool.take(request.permits, now):
-                return (
-                    False
-                    if not request.waits and pool.is_known_exhausted(request.permits, now)
-                    else None
-                )
+                is_refused = not request.waits and pool.is_known_exhausted(request.permits, now)
+                return False if is_refused else None
             if request.receipt is not None:
                 pool.fill_receipt(request.receipt)
             if pool.is_low:
@@ -265,9 +262,7 @@ class PermitPools:
                 self._schedule(account)
 
     def _schedule(self, account: _PoolState) -> None:
-        """Have the loop look at the account; call this under the mutex, which `_process` waits
-        for.
-        """
+        """Have the loop look at the account; call this under the mutex, which `_process` needs."""
         if not account.has_turn:
             self._loop.call_soon_threadsafe(account.turn)
             account.has_turn = True
@@ -319,7 +314,7 @@ class PermitPools:
         """Give back all pools. Without an `error` for them, calls that wait keep theirs."""
         with self._mutex:
             for account in [*self._accounts.values()]:
-                if error is not None or not account.pool.has_calls:
+                if error is not None or not account.pool.calls:
                     account.alarm.cancel()
                     self._close(account)
                     for call in [] if error is None else account.pool.fail(error):
@@ -372,7 +367,7 @@ class PermitPools:
         return [
             each
             for each in self._accounts.values()
-            if each.pool.has_unused and (is_over or not each.pool.has_calls)
+            if each.pool.has_unused and (is_over or not each.pool.calls)
         ]
 
     async def _close_without_loop(self) -> None:

@@ -50,18 +50,16 @@ _MEMORY_S = 0.5  # of the estimate of demand. The pool is meant to last for twic
 _MAX_CALLS = 4096  # that one request asks for
 
 
+@dataclass(slots=True, eq=False)
 class PermitWaiter:
     """A call that waits for permits."""
 
-    __slots__ = ("number", "patient", "permits", "refusal", "since", "wake")
-
-    def __init__(self, permits: int, since: float, patient: bool, wake: Callable[[], None]) -> None:
-        self.number = 0  # among the calls of its pool
-        self.permits = permits
-        self.since = since
-        self.patient = patient  # otherwise it waits for one answer of the cluster only
-        self.wake = wake
-        self.refusal: Exception | bool = False  # True: it is not patient, and none are free
+    permits: int
+    since: float
+    patient: bool  # otherwise it waits for one answer of the cluster only
+    wake: Callable[[], None]
+    number: int = 0  # among the calls of its pool
+    refusal: Exception | bool = False  # True: it is not patient, and none are free
 
 
 @dataclass(slots=True)
@@ -119,11 +117,6 @@ class PermitPool:
     def is_low(self) -> bool:
         """Whether so much was used that a request is due."""
         return self._used >= self._low and self._unanswered is None
-
-    @property
-    def has_calls(self) -> bool:
-        """Whether calls wait."""
-        return bool(self._waiting)
 
     @property
     def calls(self) -> int:
