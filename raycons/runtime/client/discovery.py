@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 
 from raycons import errors
 from raycons.runtime.client.requests.core import ClientCore
@@ -15,30 +16,17 @@ Rediscover = Callable[[], Awaitable[Mapping[PeerId, Address]]]
 _log = logging.getLogger(__name__)
 
 
+@dataclass(eq=False, repr=False)
 class Discovery:
-    """Runs one search at a time, and passes its result to the core.
+    """Runs one search at a time, and passes its result to the core."""
 
-    Args:
-        rediscover: the search; None: this client has none.
-        core: decides when to search again (`discovery_schedule`).
-        transport: knows why a member cannot be reached.
-        begin_turn: called before an event for the core.
-        close: closes the client, because its cluster is gone for good.
-    """
+    _rediscover: Rediscover | None  # the search; None: this client has none
+    _core: ClientCore  # decides when to search again (`discovery_schedule`)
+    _transport: ClientTransport  # knows why a member cannot be reached
+    _begin_turn: Callable[[], None]  # called before an event for the core
+    _close: Callable[[errors.ClusterLost], Awaitable[None]]  # for a cluster that is gone for good
 
-    def __init__(
-        self,
-        rediscover: Rediscover | None,
-        core: ClientCore,
-        transport: ClientTransport,
-        begin_turn: Callable[[], None],
-        close: Callable[[errors.ClusterLost], Awaitable[None]],
-    ) -> None:
-        self._rediscover = rediscover
-        self._core = core
-        self._transport = transport
-        self._begin_turn = begin_turn
-        self._close = close
+    def __post_init__(self) -> None:
         self._search: asyncio.Task[None] | None = None
         self._logged: set[str] = set()  # why searches failed; each reason is logged once
 

@@ -24,9 +24,8 @@ from raycons.runtime.client.background import (
     ThreadWaiter,
 )
 
-type ReleaseCallback[T] = Callable[
-    [T], Coroutine[Any, Any, object] | None
-]  # None: there is nothing to give back
+# Returns None if there is nothing to give back.
+type ReleaseCallback[T] = Callable[[T], Coroutine[Any, Any, object] | None]
 
 # The argument of a function's RESUME instruction. With the second one, which stands for a return
 # from `yield from`, CPython handles no signals there.

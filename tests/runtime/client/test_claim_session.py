@@ -329,7 +329,7 @@ def test_a_grant_that_was_read_late_is_confirmed_first(world: World) -> None:
 
 
 def test_an_older_renewal_that_is_answered_later_shortens_no_lease() -> None:
-    lease = ClientLease(1, TTL_S, 0.0, lambda reason: None)
+    lease = ClientLease(1, TTL_S, lambda reason: None)
     lease.renewed(5.0)
     lease.renewed(4.0)
     assert lease.expires_at == 5.0 + TTL_S

@@ -1,6 +1,7 @@
 """What a client knows of each of its claims, and of the claims under one lease."""
 
 from collections.abc import Callable, Container, Hashable, Sequence
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 import msgspec
@@ -39,6 +40,7 @@ class ClaimRelease(msgspec.Struct, frozen=True):
         return () if isinstance(result, Revoked) and result.ended else {*self.numbers}
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class ClaimHandle:
     """A claim of this client, from the request to the release.
 
@@ -50,40 +52,22 @@ class ClaimHandle:
     A subclass can be granted more than a token, and can say more in its release.
     """
 
-    __slots__ = (
-        "at_most_s",
-        "beside",
-        "count",
-        "given_up",
-        "granted",
-        "lease_claims",
-        "lost",
-        "number",
-        "owner",
-        "request",
-        "sent_claim",
-        "sent_release",
-        "token",
-        "waits",
-    )
-
-    def __init__(self, request: Coordination, waits: bool, at_most_s: float) -> None:
-        self.request = request
-        self.waits = waits
-        self.at_most_s = at_most_s
-        self.count = 1  # of the claims that the request may make, under consecutive numbers
-        self.granted: Callback = ignore
-        self.lost: Callable[[str], None] = ignore
-        self.lease_claims: LeaseClaims | None = None
-        self.number = 0
-        self.token = 0
-        self.given_up = False
-        self.owner: Any = None  # the caller that has acquired a lock: see `locks.callers`
-        # The other claims of its request; released with this one, while it has them.
-        self.beside: Sequence[Any] = ()
-        # Set by a thread before it sends, and cleared when the loop takes the attempt over.
-        self.sent_claim: SentOperation | None = None
-        self.sent_release: SentOperation | None = None
+    request: Coordination
+    waits: bool
+    at_most_s: float
+    count: int = 1  # of the claims that the request may make, under consecutive numbers
+    granted: Callback = ignore
+    lost: Callable[[str], None] = ignore
+    lease_claims: LeaseClaims | None = None
+    number: int = 0
+    token: int = 0
+    given_up: bool = False
+    owner: Any = None  # the caller that has acquired a lock: see `locks.callers`
+    # The other claims of its request; released with this one, while it has them.
+    beside: Sequence[Any] = ()
+    # Set by a thread before it sends, and cleared when the loop takes the attempt over.
+    sent_claim: SentOperation | None = None
+    sent_release: SentOperation | None = None
 
     @property
     def claim(self) -> ClaimId:

@@ -137,10 +137,8 @@ class ClaimSession:
 
         It is not if anybody else has claimed the same since, or if the group cannot tell.
         """
-        if (
-            holder.lease_claims is None or not holder.lease_claims.lease.ended
-        ):  # it exceeded its time limit
-            then(False)
+        if holder.lease_claims is None or not holder.lease_claims.lease.ended:
+            then(False)  # it exceeded its time limit
             return
         holder.given_up = False
         holder.request = ResumeClaim(0, 0, holder.claim[0], holder.token)

@@ -46,7 +46,6 @@ class LeaseOwner(msgspec.Struct, frozen=True):
 
     @classmethod
     def this_process(cls) -> LeaseOwner:
-        """This process."""
         program = os.path.basename(sys.argv[0] if sys.argv and sys.argv[0] else sys.executable)
         return cls(socket.gethostname()[:64], os.getpid(), printable(program)[:64])
 

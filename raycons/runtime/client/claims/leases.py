@@ -16,6 +16,7 @@ Rules of this file
 
 import math
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 from raycons import errors
@@ -58,31 +59,19 @@ class LeaseEnvironment(Protocol):
         """How long the leader waits for this client after its connection has ended."""
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class ClientLease:
     """A lease that was granted to this client."""
 
-    __slots__ = (
-        "ended",
-        "expires_at",
-        "given_back",
-        "id",
-        "in_doubt",
-        "lost",
-        "renew_at",
-        "resumed_at",
-        "ttl_s",
-    )
-
-    def __init__(self, id: int, ttl_s: float, sent_at: float, lost: Callable[[str], None]) -> None:
-        self.id = id
-        self.ttl_s = ttl_s
-        self.lost = lost
-        self.ended = False
-        self.given_back = False  # it ended with the program, whose last steps may still release it
-        self.in_doubt = False  # its time has passed while the client did not run
-        self.resumed_at = -math.inf  # when the client last ran again after missing a renewal
-        self.expires_at = -math.inf
-        self.renewed(sent_at)
+    id: int
+    ttl_s: float
+    lost: Callable[[str], None]
+    ended: bool = False
+    given_back: bool = False  # it ended with the program, whose last steps may still release it
+    in_doubt: bool = False  # its time has passed while the client did not run
+    resumed_at: float = -math.inf  # when the client last ran again after missing a renewal
+    renew_at: float = -math.inf
+    expires_at: float = -math.inf
 
     def renewed(self, sent_at: float) -> None:
         """Extend the lease; the cluster counts its time to live from `sent_at` or later.
@@ -136,7 +125,8 @@ class LeaseKeeper:
             if not isinstance(result, LeaseGranted):
                 granted(result)
                 return
-            lease = ClientLease(result.lease, ttl_s, sent_at, lost)
+            lease = ClientLease(result.lease, ttl_s, lost)
+            lease.renewed(sent_at)
             if self._closed:  # `close` did not end this lease
                 self._ports.submit(RevokeLease(lease.id), ttl_s, _ignore)
                 granted(errors.Closed("the client was closed"))

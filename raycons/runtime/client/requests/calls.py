@@ -246,6 +246,7 @@ class Call:
     """A request that the client repeats, byte for byte the same, until a member answers it."""
 
     __slots__ = (
+        "_machine",
         "attempts",
         "bucket",
         "latest",
@@ -261,6 +262,7 @@ class Call:
     )
 
     def __init__(self, operations: list[PendingOperation], settings: ClientSettings) -> None:
+        self._machine = settings.machine
         self.operations = operations
         self.live = len(operations)  # the operations whose callers still wait
         self.requests: dict[RequestId, PeerId] = {}  # attempts that may still be answered
@@ -296,11 +298,10 @@ class Call:
 class CommandCall(Call):
     """A command for the session table; all retries send the same payload."""
 
-    __slots__ = ("_machine", "payload")
+    __slots__ = ("payload",)
 
     def __init__(self, command: SessionCommand, settings: ClientSettings) -> None:
         super().__init__([], settings)
-        self._machine = settings.machine
         self.payload = _encode(command)
 
     def message(self, request: RequestId) -> Submit:
@@ -338,7 +339,7 @@ class CloseSessionCall(CommandCall):
 class CommandBatch(Call):
     """Several operations as one command of the session."""
 
-    __slots__ = ("_freeing", "_machine", "number", "payload", "session")
+    __slots__ = ("_freeing", "number", "payload", "session")
 
     def __init__(
         self,
@@ -361,7 +362,6 @@ class CommandBatch(Call):
             body.append(operation)
         command = Execute(session.id, self.number, session.acknowledged, msgspec.Raw(_encode(body)))
         Call.__init__(self, operations, settings)
-        self._machine = settings.machine
         self.payload = _encode(command)
 
     def message(self, request: RequestId) -> Submit:
@@ -371,14 +371,13 @@ class CommandBatch(Call):
 class ReadBatch(Call):
     """Several reads in one request, which has no effect on the state."""
 
-    __slots__ = ("_machine", "counted", "doubts", "is_brief", "level", "payload")
+    __slots__ = ("counted", "doubts", "is_brief", "level", "payload")
 
     def __init__(
         self, operations: list[PendingOperation], level: int, settings: ClientSettings
     ) -> None:
         """`level`: ReadLevel, or BOUNDED."""
         super().__init__(operations, settings)
-        self._machine = settings.machine
         self.counted = 0  # the unresolved attempts for which `payload` accounts (`query_retries`)
         self.doubts = 0  # writes with an unknown outcome that had ended before (`ReadWatermark`)
         self.level = level
@@ -403,11 +402,10 @@ class ReadBatch(Call):
 class LongPoll(Call):
     """A question that the leader answers when there is news, or after `LONG_POLL_S` without any."""
 
-    __slots__ = ("_machine", "payload")
+    __slots__ = ("payload",)
 
     def __init__(self, pending: PendingOperation, settings: ClientSettings) -> None:
         super().__init__([pending], settings)
-        self._machine = settings.machine
         self.wait_s += LONG_POLL_S
         self.payload = _encode((pending.operation,))
 

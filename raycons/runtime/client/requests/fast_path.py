@@ -10,6 +10,7 @@ numbers. So retries, errors and late answers need no code here.
 """
 
 import math
+from dataclasses import dataclass
 from typing import Any
 
 from raycons.runtime.client.requests.attempts import InFlightAttempts
@@ -39,33 +40,26 @@ from raycons.runtime.member.protocol import Answer, ReadLevel
 from raycons.runtime.transport.contract import PeerId
 
 
+@dataclass(eq=False, repr=False)
 class FastPath:
     """At most one operation, which the other parts of the core don't know until `close`."""
 
-    def __init__(
-        self,
-        pending_ops: PendingOperations,
-        attempts: InFlightAttempts,
-        outbox: Outbox,
-        routing: Router,
-        seen: ReadWatermark,
-        settings: ClientSettings,
-        tell: Callback,
-    ) -> None:
+    _pending_ops: PendingOperations
+    _attempts: InFlightAttempts
+    _outbox: Outbox
+    _routing: Router
+    _seen: ReadWatermark
+    _settings: ClientSettings
+    _tell: Callback
+
+    def __post_init__(self) -> None:
         self.is_open = False  # the other parts have no work
         self.pending: PendingOperation | None = None
         self._call: DirectCall | None = None  # its first attempt, once that has left
-        self._queue = pending_ops.writes  # in which it would wait
+        self._queue = self._pending_ops.writes  # in which it would wait
         self._deadline = math.inf
         self._session: Session | None = None  # without one, only reads come here
-        self._pending_ops = pending_ops
-        self._attempts = attempts
-        self._outbox = outbox
-        self._routing = routing
-        self._seen = seen
-        self._settings = settings
-        self._tell = tell
-        self._max_bytes = min(MAX_BYTES, settings.max_in_flight_bytes)
+        self._max_bytes = min(MAX_BYTES, self._settings.max_in_flight_bytes)
 
     def open(self, session: Session | None, now: float) -> None:
         """Take the next operation, if the leader has answered all calls."""

@@ -227,9 +227,7 @@ class ReadRouter:
         return min(self._routing.connected, key=lambda id: (asked.get(id, 0), id != leader, id))
 
     def any_member(self, attempts: int, now: float) -> PeerId:
-        """The member for a stale read: the same one until it fails; NO_MEMBER if none is
-        connected.
-        """
+        """The member for a stale read, the same until it fails; NO_MEMBER: none is connected."""
         members = [member for member in self._routing.connected if not self._avoids(member, now)]
         # Without a log, every read needs a quorum, and the member in use reaches one soonest.
         nearest = self._routing.nearest if self._routing.has_log else self._routing.leader

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import NamedTuple
 
 import msgspec
@@ -54,24 +55,18 @@ class DiscoverMembers(NamedTuple):
 Output = Transmit | KeepConnected | DiscoverMembers
 
 
+@dataclass(eq=False, repr=False)
 class Outbox:
     """The calls that wait for an attempt, and the effects that have not been carried out."""
 
-    def __init__(
-        self,
-        pending_ops: PendingOperations,
-        attempts: InFlightAttempts,
-        routing: Router,
-        registration: SessionKeeper,
-        read_router: ReadRouter,
-        settings: ClientSettings,
-    ) -> None:
-        self._pending_ops = pending_ops
-        self._attempts = attempts
-        self._routing = routing
-        self._registration = registration
-        self._read_router = read_router
-        self._settings = settings
+    _pending_ops: PendingOperations
+    _attempts: InFlightAttempts
+    _routing: Router
+    _registration: SessionKeeper
+    _read_router: ReadRouter
+    _settings: ClientSettings
+
+    def __post_init__(self) -> None:
         self._for_leader: dict[Call, None] = {}
         self._for_others: dict[Call, None] = {}  # for any member, or for a particular one
         self._outputs: list[Output] = []
@@ -97,7 +92,6 @@ class Outbox:
         self._outputs.append(Transmit(member, message))
 
     def start_discovery(self) -> None:
-        """Start a search for the members."""
         self._outputs.append(DiscoverMembers())
 
     # --- removing ---------------------------------------------------------------------------------
@@ -283,9 +277,7 @@ class Outbox:
                     self._read_router.asked(call, member, now)
 
     def _destination(self, call: Call, now: float) -> PeerId:
-        """The member for a call that is not for the leader; NO_MEMBER: it waits for a
-        connection.
-        """
+        """The member for a call that is not for the leader; NO_MEMBER: none is connected."""
         if type(call) is SessionReadBatch:
             return self._read_router.destination(call, now)
         if type(call) is ReadBatch:

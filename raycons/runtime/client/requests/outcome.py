@@ -31,6 +31,14 @@ _RULES: dict[int, type[errors.RayconsError]] = {
     RefusalCode.LAST_VOTER: errors.LastVoter,
     RefusalCode.NO_ROOM: errors.NoRoom,
 }
+_FAILURES: dict[FailureCode, type[errors.RayconsError]] = {
+    FailureCode.TOO_LARGE: errors.ValueTooLarge,
+    FailureCode.ANSWER_TOO_LARGE: errors.Refused,
+    FailureCode.UNSUPPORTED: errors.Unsupported,
+    FailureCode.NOT_HELD: errors.LockLost,
+    FailureCode.LEASE_ENDED: errors.LeaseEnded,
+    FailureCode.NOT_A_NUMBER: errors.Refused,
+}
 _ENDINGS = {
     r"holds no number of at most (\d+) digits, or would not; nothing was added": (
         r"is not an integer, or the sum would exceed \1 digits; nothing was added"
@@ -157,11 +165,8 @@ def permanent_refusal_error(call: Call, refusal: Refused) -> Exception:
 def unreadable_reply_error(call: Call) -> Exception:
     """The error of an operation whose answer is unreadable, most likely from a newer member."""
     text = "the response could not be read; the members may run another version of raycons"
-    return (
-        errors.ProtocolMismatch(text)
-        if isinstance(call, ReadBatch)
-        else errors.OutcomeUnknown(text)
-    )
+    kind = errors.ProtocolMismatch if isinstance(call, ReadBatch) else errors.OutcomeUnknown
+    return kind(text)
 
 
 def unknown_change_error() -> Exception:
@@ -206,18 +211,8 @@ def failure_to_exception(failure: Failed) -> Exception:
                 f"expected at most {failure.bound}; a read without `revision` returns the current "
                 "state"
             )
-        case FailureCode.TOO_LARGE:
-            return errors.ValueTooLarge(message)
-        case FailureCode.ANSWER_TOO_LARGE:
-            return errors.Refused(message)
-        case FailureCode.UNSUPPORTED:
-            return errors.Unsupported(message)
-        case FailureCode.NOT_HELD:
-            return errors.LockLost(message)
-        case FailureCode.LEASE_ENDED:
-            return errors.LeaseEnded(message)
-        case FailureCode.NOT_A_NUMBER:
-            return errors.Refused(message)
+        case reason if reason in _FAILURES:
+            return _FAILURES[reason](message)
         case FailureCode.FORGOTTEN:
             return session_expired_error()
         case _:

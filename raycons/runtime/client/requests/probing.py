@@ -26,6 +26,7 @@ even if a slow spell has made its timeouts long.
 import math
 from collections import defaultdict
 from collections.abc import Callable
+from dataclasses import dataclass
 from random import Random
 
 import msgspec
@@ -52,26 +53,19 @@ MAX_CHECK_INTERVAL_S = 0.5  # between probes while an answer is late
 _decode_reply = msgspec.msgpack.Decoder(ProbeReply).decode
 
 
+@dataclass(eq=False, repr=False)
 class Prober:
     """Sends probes, and passes its conclusions to the router."""
 
-    def __init__(
-        self,
-        routing: Router,
-        attempts: InFlightAttempts,
-        outbox: Outbox,
-        random: Random,
-        on_move: Callable[[], None],
-        home: str | None,
-    ) -> None:
-        """`home`: this host, as in the members' addresses; None: unknown."""
-        self._routing = routing
-        self._attempts = attempts
-        self._outbox = outbox
-        self._random = random
-        self._on_move = on_move
-        self._home = home
-        self._lots: dict[PeerId, float] = defaultdict(random.random)  # break ties between replicas
+    _routing: Router
+    _attempts: InFlightAttempts
+    _outbox: Outbox
+    _random: Random
+    _on_move: Callable[[], None]
+    _home: str | None  # this host, as in the members' addresses; None: unknown
+
+    def __post_init__(self) -> None:
+        self._lots: dict[PeerId, float] = defaultdict(self._random.random)  # break ties of replicas
         self._may_be_displaced = False  # whether a replica of a higher rank may be available
         self._left: set[PeerId] = set()  # since they last connected
         self._member = NO_MEMBER  # in use at the last turn

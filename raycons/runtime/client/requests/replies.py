@@ -6,6 +6,7 @@ attempt may have had an effect.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 import msgspec
@@ -54,28 +55,21 @@ _decode_results = msgspec.msgpack.Decoder(formats.AnyResults).decode
 _decode_replies = msgspec.msgpack.Decoder(formats.Replies).decode
 
 
+@dataclass(eq=False, repr=False)
 class ReplyHandler:
     """Decides what follows from an answer, a refusal or silence."""
 
-    def __init__(
-        self,
-        pending_ops: PendingOperations,
-        attempts: InFlightAttempts,
-        outbox: Outbox,
-        routing: Router,
-        registration: SessionKeeper,
-        read_router: ReadRouter,
-        settings: ClientSettings,
-    ) -> None:
+    _pending_ops: PendingOperations
+    _attempts: InFlightAttempts
+    _outbox: Outbox
+    _routing: Router
+    _registration: SessionKeeper
+    _read_router: ReadRouter
+    _settings: ClientSettings
+
+    def __post_init__(self) -> None:
         self.last_refusal: Refused | None = None  # since the last answer
-        self._pending_ops = pending_ops
-        self._attempts = attempts
-        self._outbox = outbox
-        self._routing = routing
-        self._registration = registration
-        self._read_router = read_router
-        self._seen = read_router.seen
-        self._settings = settings
+        self._seen = self._read_router.seen
 
     # --- finished operations ----------------------------------------------------------------------
 
@@ -194,6 +188,10 @@ class ReplyHandler:
             self._routing.redirect(member, refusal.leader, now)
         self.retry(call, now)
 
+    def _reject(self, member: PeerId, answer: Answer, code: int, text: str, now: float) -> None:
+        """Treat an answer as a refusal."""
+        self.refused(member, Refused(answer.request, code, NO_MEMBER, text), now)
+
     def _split(self, frame: CommandBatch) -> bool:
         """Divide `frame`, if the members may have room for a part of it.
 
@@ -283,15 +281,11 @@ class ReplyHandler:
             seen.observe_read(results, call.doubts, now)
         elif type(call) is SessionReadBatch and self._is_too_old(call, revision):
             text = f"it answered as of revision {revision}, before {call.revision}"
-            self.refused(
-                member, Refused(answer.request, RefusalCode.UNAVAILABLE, NO_MEMBER, text), now
-            )
+            self._reject(member, answer, RefusalCode.UNAVAILABLE, text, now)
             return
         elif any(map(self._is_behind, call.operations, results, strict=False)):
             text = "its state does not include the requested revision yet"
-            self.refused(
-                member, Refused(answer.request, RefusalCode.UNAVAILABLE, NO_MEMBER, text), now
-            )
+            self._reject(member, answer, RefusalCode.UNAVAILABLE, text, now)
             return
         else:
             self._read_router.answered(member, revision)
@@ -361,15 +355,12 @@ class ReplyHandler:
             case KeepAliveCall(), sessions.UnknownSession():
                 self._session_ended(call.session, now)
             case _, sessions.SessionTableFull(message):
-                refusal = Refused(answer.request, RefusalCode.OVERLOADED, NO_MEMBER, message)
-                self.refused(member, refusal, now)
+                self._reject(member, answer, RefusalCode.OVERLOADED, message, now)
                 if isinstance(call, CommandBatch) and not call.session.ended:
                     finish_overdue(call.session, now - self._settings.attempt_timeout_s)
                     self.renew()  # allows the group to forget answered commands
             case _, sessions.InvalidCommand(message):
-                self.refused(
-                    member, Refused(answer.request, RefusalCode.INVALID, NO_MEMBER, message), now
-                )
+                self._reject(member, answer, RefusalCode.INVALID, message, now)
             case _:
                 self._fail(call, outcome.unreadable_reply_error(call), now)
 
