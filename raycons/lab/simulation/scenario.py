@@ -138,18 +138,7 @@ class Scenario(msgspec.Struct, frozen=True):
         """The limits on keys, values and answers, and how many old revisions stay."""
         if self.production:
             return KeyValueSettings(max_value_bytes=self.member.max_value_bytes)
-        if self.sharing is not None:
-            return KeyValueSettings(
-                max_value_bytes=self.member.max_value_bytes,
-                keep_revisions=self.sharing.keep_revisions,
-                recent_bytes=self.sharing.recent_bytes,
-                sweep_records=8,
-                short_range=1,
-                short_txn=1,
-                carried_records=2,
-                part_work=self.part_work,
-            )
-        return KeyValueSettings(
+        small = KeyValueSettings(
             max_value_bytes=self.member.max_value_bytes,
             keep_revisions=self.keep_revisions,
             sweep_records=8,
@@ -157,6 +146,13 @@ class Scenario(msgspec.Struct, frozen=True):
             short_txn=1,
             carried_records=2,
             part_work=self.part_work,
+        )
+        if self.sharing is None:
+            return small
+        return replace(
+            small,
+            keep_revisions=self.sharing.keep_revisions,
+            recent_bytes=self.sharing.recent_bytes,
         )
 
 

@@ -168,7 +168,6 @@ class _ProcessTracer:
             _wrap_method(process, name, getattr(self, name))
 
     def start(self, start: Callable[[], None]) -> None:
-        """The process starts or restarts."""
         process = self.process
         if process.incarnation:
             self.witness.restarted()
@@ -181,20 +180,17 @@ class _ProcessTracer:
             self._log.on_opened(replica.log)
 
     def crash(self, crash: Callable[[], None]) -> None:
-        """Crash the process."""
         if self.process.running:
             self.witness.note(Kind.CRASHED)
             self._silence = ""
         crash()
 
     def pause(self, pause: Callable[[], None]) -> None:
-        """Pause the process."""
         if self.process.running:
             self._record_outage(PAUSED)
         pause()
 
     def resume(self, resume: Callable[[], None]) -> None:
-        """Resume the process."""
         if self.process.running:
             self._record_outage(self._cut_off)
         resume()
@@ -211,7 +207,6 @@ class _ProcessTracer:
             self.witness.note(Kind.CUT if why else Kind.HEALED, why or "is back")
 
     def send(self, send: Callable[..., None], to: ReplicaId, message: Any) -> None:
-        """The process sends a message."""
         self.witness.sent(self._address(to), message)
         send(to, message)
 
@@ -226,12 +221,10 @@ class _ProcessTracer:
         serve(client, message, now)
 
     def respond(self, respond: Callable[..., None], client: int, message: Any) -> None:
-        """The process sends a message to a client."""
         self.witness.replied(self.process._endpoints.get(client, 0), message)
         respond(client, message)
 
     def sync(self, sync: Callable[[int], None], number: int) -> None:
-        """The process requests a sync."""
         self.witness.sync_requested(number)
         sync(number)
 
@@ -248,7 +241,6 @@ class _ProcessTracer:
         return self.process._peers.get(peer, peer)
 
     def event(self, event: Callable[..., None], name: str, fields: dict[str, Any]) -> None:
-        """The engine reports an event."""
         self.witness.event(name, fields)
         event(name, fields)
 

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from heapq import heappop, heappush
 from random import Random
+from traceback import walk_tb
 from typing import Any
 
 Action = Callable[[Any], None]
@@ -172,11 +173,8 @@ def _shorten(detail: Any) -> str:
 
 def _describe(error: Exception) -> str:
     """The error in one line, with file, line and function of the last frames."""
-    frames = []
-    traceback = error.__traceback__
-    while traceback is not None:
-        code = traceback.tb_frame.f_code
-        name = "/".join(code.co_filename.split("/")[-2:])
-        frames.append(f"{name}:{traceback.tb_lineno} {code.co_name}")
-        traceback = traceback.tb_next
+    frames = [
+        f"{'/'.join(frame.f_code.co_filename.split('/')[-2:])}:{line} {frame.f_code.co_name}"
+        for frame, line in walk_tb(error.__traceback__)
+    ]
     return f"{type(error).__name__}: {error} at {' < '.join(reversed(frames[-5:]))}"

@@ -86,9 +86,9 @@ class ExperimentRunner(EngineRunner):
         apply_cuts(self.gate, self._id, links)
         self._emulator.set_links(links)
 
-    async def _halt(self) -> None:
+    async def abandon(self) -> None:
         self._emulator.close()
-        await super()._halt()
+        await super().abandon()
 
     def send(self, to: PeerId, message: Any) -> None:
         count_message(self.sent, self._id, to, message)

@@ -1,10 +1,17 @@
-"""Decides which peers may connect: the members of the configuration, but not copies of their
-stores.
-"""
+"""Decides which peers may connect: the members of the configuration, but no copies of them."""
 
 from raycons.consensus.configuration import Configuration
 from raycons.runtime.member.storage.peers import PeerTable
-from raycons.runtime.transport.contract import Greeting
+from raycons.runtime.store.incarnations import Incarnation
+from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, Greeting, PeerId
+
+
+def member_greeting(
+    cluster: str, id: PeerId, nonce: int, store: Incarnation, address: tuple[str, int] | None = None
+) -> Greeting:
+    """How a member introduces itself after this opening of its store."""
+    incarnation, opening, earlier = store.incarnation, store.opening, store.earlier
+    return Greeting(SUPPORTED_VERSIONS, cluster, id, nonce, incarnation, opening, address, earlier)
 
 
 def rejection_reason(

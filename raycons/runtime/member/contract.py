@@ -81,12 +81,27 @@ class GroupEngine(Protocol):
         """The share of recent time in which this member ran or waited for a core; at first 0."""
 
     def set_disk_pressure(self, *, scarce: bool) -> None:
-        """If `scarce`, the disk is nearly full: keep as little as possible. Otherwise, return to
-        normal.
-        """
+        """Keep as little as possible while the disk is nearly full (`scarce`)."""
 
     def set_free_space(self, free_bytes: int, margin_bytes: int) -> None:
         """The disk has `free_bytes`, of which a snapshot must leave `margin_bytes`."""
 
     def shutdown(self) -> None:
         """Prepare for an orderly end."""
+
+
+class WithoutLog:
+    """Base of the engines that have no entries to fill, no snapshots and no elections."""
+
+    state = None
+
+    def all_connected(self, now: float) -> None: ...
+
+    def set_load(self, load: float) -> None: ...
+
+    def set_disk_pressure(self, *, scarce: bool) -> None: ...
+
+    def set_free_space(self, free_bytes: int, margin_bytes: int) -> None: ...
+
+    def shutdown(self) -> None:
+        """Do nothing: the store has all changes."""

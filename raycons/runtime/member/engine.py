@@ -534,7 +534,7 @@ class Engine:
         """Whether a snapshot is arriving, and the room that the next one lacks."""
         room, missing_bytes = self._room, 0
         if room.is_limited and self.identity.duty.applies and len(self.configuration.peers) != 1:
-            missing_bytes = room.missing_bytes(room.declined_bytes or self._storage.state_bytes())
+            missing_bytes = room.missing_bytes(room.declined_bytes or self.state.stored_bytes())
         return {
             "receives_snapshot": bool(self.replica.incoming),
             "declines_snapshot": bool(room.declined_bytes and missing_bytes),

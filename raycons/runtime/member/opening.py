@@ -39,11 +39,9 @@ def bootstrap(
     Raises StoreCorrupt if `store` already has records of the group.
     """
     if protocol == "caspaxos":
-        from raycons.runtime.member.caspaxos.register_storage import (
-            bootstrap as bootstrap_registers,
-        )
+        from raycons.runtime.member.caspaxos import register_storage
 
-        bootstrap_registers(store, group, id, nonce, configuration)
+        register_storage.bootstrap(store, group, id, nonce, configuration)
     else:
         bootstrap_log(store, group, id, nonce, configuration, protocol, duty, base)
 

@@ -359,9 +359,7 @@ class BackupChunk(msgspec.Struct, frozen=True):
     """A piece of a copy of the member's state."""
 
     copy: int
-    records: bytes = (
-        b""  # as in `member.storage.state_view`; empty: the copy is gone, begin another one
-    )
+    records: bytes = b""  # as in `state_view`; empty: the copy is gone, begin another one
     final: bool = False
     # The last entry that the state includes, its replicated time, and the group's version.
     index: int = 0

@@ -23,23 +23,15 @@ class ProtocolParts(NamedTuple):
     """The parts of a member that depend on the protocol."""
 
     messages: frozenset[type]  # the messages between replicas
-    answers: frozenset[type]  # the answers of followers, after which `end_of_turn` may be needless
     storage: Callable[[Store, int, MemberSettings], ReplicaStorage]
     replica: MakeReplica
 
 
 PROTOCOLS: dict[str, ProtocolParts] = {
-    "raft": ProtocolParts(
-        frozenset(raft.CODES),
-        frozenset({raft.Appended, raft.HeartbeatReply}),
-        RaftStorage,
-        RaftReplica,
-    ),
-    "multipaxos": ProtocolParts(
-        frozenset(multipaxos.CODES),
-        frozenset({multipaxos.Accepted, multipaxos.HeartbeatReply}),
-        MultiPaxosStorage,
-        MultiPaxosReplica,
-    ),
+    "raft": ProtocolParts(frozenset(raft.CODES), RaftStorage, RaftReplica),
+    "multipaxos": ProtocolParts(frozenset(multipaxos.CODES), MultiPaxosStorage, MultiPaxosReplica),
 }
-ANSWERS = frozenset(kind for protocol in PROTOCOLS.values() for kind in protocol.answers)
+# The answers of followers, after which `end_of_turn` may be needless.
+ANSWERS = frozenset(
+    {raft.Appended, raft.HeartbeatReply, multipaxos.Accepted, multipaxos.HeartbeatReply}
+)

@@ -13,7 +13,7 @@ from raycons.consensus.paxos.multipaxos.ballots import owner_of
 from raycons.consensus.paxos.multipaxos.messages import Accepted, Heartbeat, Relay
 from raycons.consensus.paxos.multipaxos.proxy import ProxyLeader
 from raycons.consensus.quorum import ReplicaId
-from raycons.runtime.member.contract import Addresses
+from raycons.runtime.member.contract import Addresses, WithoutLog
 from raycons.runtime.member.monitoring.report import ballot_field
 from raycons.runtime.member.ports import EnginePorts
 from raycons.runtime.member.protocol import GetStatus, LeaderHint, StatusReply
@@ -27,7 +27,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _HEARD = frozenset({Relay, Accepted, Heartbeat})
 
 
-class ProxyEngine:
+class ProxyEngine(WithoutLog):
     """The engine of a proxy leader; implements `member.contract.GroupEngine`."""
 
     def __init__(
@@ -38,7 +38,6 @@ class ProxyEngine:
         Raises StoreCorrupt if the records are inconsistent.
         """
         self.identity = read_identity(store, group)
-        self.state = None
         self.messages_ignored = 0
         self._store = store
         self._ports = ports
@@ -79,9 +78,6 @@ class ProxyEngine:
 
     def update_addresses(self, addresses: Addresses) -> None:
         pass
-
-    def all_connected(self, now: float) -> None:
-        """See GroupEngine: a proxy does not campaign."""
 
     def connection_lost(self, peer: ReplicaId, now: float) -> None:
         """See GroupEngine: the leader repeats lost messages."""
@@ -127,18 +123,6 @@ class ProxyEngine:
         self._store.write(batch)
         self._writes += 1
         self._ports.sync(self._writes)
-
-    def set_load(self, load: float) -> None:
-        """See GroupEngine: it has no entries to fill."""
-
-    def set_free_space(self, free_bytes: int, margin_bytes: int) -> None:
-        """See GroupEngine: this member receives no snapshots."""
-
-    def set_disk_pressure(self, *, scarce: bool) -> None:
-        """See GroupEngine: it has no log."""
-
-    def shutdown(self) -> None:
-        pass
 
     def status(self, now: float) -> dict[str, Any]:
         proxy = self.proxy

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from raycons.config import MemberSettings, RaftSettings
+from raycons.consensus.contract import NEVER
 from raycons.consensus.paxos.caspaxos.messages import Bundle
 from raycons.consensus.paxos.multipaxos.ballots import ballot_text, round_of
 from raycons.runtime.member.admission import rejection_reason
@@ -64,7 +65,6 @@ log = logging.getLogger(__name__)
 
 
 LATE_S = 0.05  # if a timer is this late, the loop was blocked or the process was paused
-NEVER = float("inf")
 
 # Event loops round times to milliseconds, so a timer can fire too early, which wastes a turn. To
 # avoid this, distant timers are set a little later, but near ones must be precise.
@@ -108,7 +108,6 @@ class EngineRunner:
         self._greeting = greeting
         self._duty = read_identity(store, GROUP).duty
         self._process_status = process_status
-        self._store = store
         self._failed = failed
         self._retired = retired
         self._loop = asyncio.get_running_loop()
@@ -125,7 +124,7 @@ class EngineRunner:
         self._turn_scheduled = False
         self._turn_owed = False  # whether an event may have left work for `end_of_turn`
         self._links = PeerLinks(greeting.id)
-        self._stopped = False
+        self.stopped = False
         self._heartbeat_s = raft.heartbeat_interval_s
         self._brief_s = brief_s(raft)
         self._opened_at = boottime()
@@ -168,13 +167,9 @@ class EngineRunner:
 
     async def stop(self) -> None:
         """Write pending state to the store, and close everything except the store."""
-        if not self._stopped:
+        if not self.stopped:
             self.engine.shutdown()
-        await self._halt()
-
-    async def abandon(self) -> None:
-        """After a failure, close everything except the store, without writing to it."""
-        await self._halt()
+        await self.abandon()
 
     def withdraw(self, missing_file: str) -> None:
         """Stop taking part in the group, because a restart would not find this file of the store.
@@ -189,13 +184,9 @@ class EngineRunner:
     def _withdrawal_reason(self) -> str:
         return f"{self.missing_file} is gone, so this replica accepts no more writes"
 
-    @property
-    def stopped(self) -> bool:
-        """Whether the replica was stopped."""
-        return self._stopped
-
-    async def _halt(self) -> None:
-        self._stopped = True
+    async def abandon(self) -> None:
+        """Close everything except the store, without writing to it, as after a failure."""
+        self.stopped = True
         if self._timer is not None:
             self._timer.cancel()
         if self.store_checks is not None:
@@ -263,7 +254,6 @@ class EngineRunner:
     # --- events of the transport (MemberHandler) --------------------------------------------------
 
     def admit(self, greeting: Greeting) -> str | None:
-        """The reason to refuse a peer or client, or None."""
         configuration = self.engine.configuration
         reason = rejection_reason(self._greeting, configuration, self._peers, greeting)
         if reason is not None and greeting.id in configuration.ids:
@@ -271,7 +261,6 @@ class EngineRunner:
         return reason
 
     def connected(self, peer: PeerId, greeting: Greeting) -> None:
-        """A connection to `peer` is open."""
         self._connected.add(peer)
         self._rejected.pop(peer, None)
         self._last_contact[peer] = boottime()
@@ -285,25 +274,23 @@ class EngineRunner:
 
     def _report_all_connected(self) -> None:
         others = self.engine.configuration.ids - {self._greeting.id}
-        if others <= self._connected and not self._stopped:
+        if others <= self._connected and not self.stopped:
             self._call_engine(self.engine.all_connected, boottime())
 
     def lost(self, peer: PeerId) -> None:
-        """The last connection to `peer` ended, and this member did not close it."""
         self._connected.discard(peer)
         now = boottime()
         self._last_contact[peer] = now
-        if not self._stopped:
+        if not self.stopped:
             if self._recorder is not None:
                 self._recorder.lost(peer)
             self._call_engine(self.engine.connection_lost, peer, now)
             self._schedule_turn()
 
     def received(self, sender: PeerId, group: int, message: Any) -> None:
-        """A message from a peer."""
         if type(message) is DiskFull:
             self._room.note_full(sender, message, boottime())
-        elif group == GROUP and not self._stopped:
+        elif group == GROUP and not self.stopped:
             if self._recorder is not None:
                 self._recorder.received(sender, message)
             try:
@@ -313,14 +300,12 @@ class EngineRunner:
                 self._fail(error)
 
     def client_connected(self, client: ClientId) -> None:
-        """A client connected."""
-        if not self._stopped:
+        if not self.stopped:
             self._call_engine(self.engine.client_connected, client)
             self.archiving.connected(client)
 
     def client_received(self, client: ClientId, group: int, message: Any) -> None:
-        """A message from a client."""
-        if group != GROUP or self._stopped:
+        if group != GROUP or self.stopped:
             return
         if self._recorder is not None:
             self._recorder.requested(client, message)
@@ -360,23 +345,21 @@ class EngineRunner:
             self._fail(error)
 
     def client_disconnected(self, client: ClientId, died: bool = False) -> None:
-        """The client's connection ended; `died`: its process certainly ended."""
         if self.store_checks is not None:
             self.store_checks.cancel(client)
-        if not self._stopped:
+        if not self.stopped:
             self.archiving.gone(client)
             self._call_engine(self.engine.client_disconnected, client, died)
             self._schedule_turn()
 
     def turn_over(self) -> None:
-        """All messages that arrived together were delivered."""
         if self._turn_owed:
             self._end_turn_at(boottime())
 
     # --- disk, timer, turns -----------------------------------------------------------------------
 
     def _on_durable(self, number: int) -> None:
-        if self._stopped or self.missing_file:
+        if self.stopped or self.missing_file:
             return
         if self._recorder is not None:
             self._recorder.synced(number)
@@ -397,7 +380,7 @@ class EngineRunner:
         self._end_turn_at(boottime())
 
     def _end_turn_at(self, now: float) -> None:
-        if self._stopped:
+        if self.stopped:
             return
         self._turn_owed = False
         try:
@@ -456,14 +439,14 @@ class EngineRunner:
         self._tick_at(boottime())
 
     def _tick_at(self, now: float) -> None:
-        if not self._stopped:
+        if not self.stopped:
             self._armed_for = NEVER
             self._call_engine(self.engine.tick, now)
             self._end_turn_at(now)
 
     def run(self, event: Callable[[float], object]) -> None:
         """Call a function that uses the engine with the time, in a turn of its own."""
-        if not self._stopped:
+        if not self.stopped:
             self._call_engine(event, boottime())
             self._end_turn()
 
@@ -476,13 +459,13 @@ class EngineRunner:
             return None
 
     def _fail(self, error: BaseException) -> None:
-        if not self._stopped:
-            self._stopped = True
+        if not self.stopped:
+            self.stopped = True
             self._failed(error)
 
     def has_room(self, left: FreeSpace) -> None:
         """Handle the free space on this member's disk, which is reported several times a second."""
-        if self._stopped:
+        if self.stopped:
             return
         now, configuration, before = boottime(), self.engine.configuration, self._room.full
         sharing = max(1, configuration.on_host_of(self._greeting.id))
@@ -537,15 +520,10 @@ class EngineRunner:
 
     # --- what others ask --------------------------------------------------------------------------
 
-    @property
-    def connections(self) -> list[PeerId]:
-        """The connected peers."""
-        return sorted(self._connected)
-
     def status(self) -> dict[str, Any]:
         """The engine's status, with the fields of the shell and the process."""
         status = {**self._process_status(), **self._replica_status()}
-        status["connections"] = self.connections
+        status["connections"] = sorted(self._connected)
         status["cut_off_from"] = self._cut_off_from()
         status["opening"] = self._greeting.opening
         status["rejects"] = {str(peer): why for peer, why in self._rejected.items()}
@@ -583,6 +561,6 @@ class EngineRunner:
 
     def publish_metrics(self, exporter: MetricsExporter) -> None:
         """Publish the metrics in Ray; called about once a second."""
-        if not self._stopped:
+        if not self.stopped:
             self.meter.synced(self._syncer.take_durations())
             exporter.publish(self.meter, self._replica_status, self._transport)

@@ -37,7 +37,6 @@ class FairQueue:
         return self._bytes.get(stream, 0)
 
     def put(self, frame: bytes, stream: int = 0) -> None:
-        """Append a frame to a stream."""
         self._frames.setdefault(stream, []).append(frame)
         self._bytes[stream] = self._bytes.get(stream, 0) + len(frame)
 

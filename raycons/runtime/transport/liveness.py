@@ -52,7 +52,6 @@ class LivenessSocket:
             self._begin(_name(opening))
 
     def close(self) -> None:
-        """End the liveness socket."""
         ends, self._ends = self._ends, ()
         if ends:
             os.write(ends[1], b".")

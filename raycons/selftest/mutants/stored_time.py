@@ -16,8 +16,8 @@ def time_stored_as_zero(patch: Patch) -> None:
     patch.edit(WriteBehindState.switch_to, "= applied\n", "= self._opened_at = applied\n")
     patch.edit(
         WriteBehindState._seal,
-        "self._time_us",
-        "0 if self._applied == self._opened_at else self._time_us",
+        "self.time_us",
+        "0 if self.applied == self._opened_at else self.time_us",
     )
 
 

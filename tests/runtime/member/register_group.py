@@ -10,7 +10,8 @@ from raycons.config import RegisterSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.paxos.caspaxos.messages import Bundle
 from raycons.consensus.shapes import Majorities, Shape
-from raycons.runtime.member.caspaxos.engine import RegisterEngine, bootstrap
+from raycons.runtime.member.caspaxos.engine import RegisterEngine
+from raycons.runtime.member.caspaxos.register_storage import bootstrap
 from raycons.runtime.member.protocol import (
     AddLearner,
     Answer,

@@ -11,8 +11,8 @@ from raycons.consensus.paxos.caspaxos.collection_pacing import COLLECTED_AT_ONCE
 from raycons.consensus.paxos.caspaxos.messages import Bundle, CarryOn, Prepare, Promise
 from raycons.consensus.paxos.messages import Ballot
 from raycons.errors import StoreCorrupt
-from raycons.runtime.member.caspaxos.engine import bootstrap
 from raycons.runtime.member.caspaxos.listing import PAGE_REGISTERS
+from raycons.runtime.member.caspaxos.register_storage import bootstrap
 from raycons.runtime.member.protocol import (
     NO_LOG,
     AddLearner,

@@ -8,14 +8,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raycons.runtime.member.storage.state import (
+from raycons.runtime.member.storage.regions import delete_other_generations, state_prefix
+from raycons.runtime.member.storage.state import WriteBehindState
+from raycons.runtime.member.storage.state_view import (
+    SLICE_BYTES,
+    SLICE_RECORDS,
+    SnapshotEncoder,
     SnapshotInstaller,
     StateDigest,
-    WriteBehindState,
-    delete_other_generations,
-    state_prefix,
 )
-from raycons.runtime.member.storage.state_view import SLICE_BYTES, SLICE_RECORDS, SnapshotEncoder
 from raycons.runtime.state_machines.contract import Table
 from raycons.runtime.store.contract import Batch, Space, Store, prefix_end
 from raycons.runtime.store.memory import MemoryStore

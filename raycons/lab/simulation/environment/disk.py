@@ -71,9 +71,9 @@ class Disk:
         self.slowness = 1.0  # how many times longer than usual a sync takes
         self.stalled = False  # while True, no sync finishes
         self.full = False  # while True, no write or sync succeeds
-        self.lateness_s: Callable[[], float] = _no_delay  # added to each sync
-        self.failed: Callable[[StoreError], None] = _ignore  # called when a sync fails
-        self.written: Callable[[Batch], None] = _ignore_batch  # called with each written batch
+        self.lateness_s: Callable[[], float] = lambda: 0.0  # added to each sync
+        self.failed: Callable[[StoreError], None] = lambda _: None  # called when a sync fails
+        self.written: Callable[[Batch], None] = lambda _: None  # called with each batch
         self._writes_left = -1  # how many succeed before an I/O error; -1: all
         self._sync_fails = False
         self._rotten: set[tuple[Space, bytes]] = set()  # membership only, never iterated
@@ -331,18 +331,6 @@ class VerifyingView:
 
     def close(self) -> None:
         self._view.close()
-
-
-def _no_delay() -> float:
-    return 0.0
-
-
-def _ignore_batch(batch: Batch) -> None:
-    """Ignore what is written."""
-
-
-def _ignore(error: StoreError) -> None:
-    """Ignore the failure: no process uses this disk yet."""
 
 
 class WrittenBatch(msgspec.Struct, frozen=True):

@@ -15,7 +15,7 @@ connection. Each message is for one incarnation of a process, and never reaches 
 """
 
 import enum
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from itertools import product
 from math import log
 from random import Random
@@ -158,7 +158,6 @@ class Network:
                 self.streams[id].append(self._world.now)
 
     def _drop_message(self, link: Link, message: Any) -> None:
-        """A message is lost."""
         self.dropped += 1
         if type(message) is LeaderHint:
             self.uninformed.add(link[1])
@@ -334,8 +333,7 @@ def isolate(one: EndpointId, everyone: Iterable[EndpointId]) -> list[Link]:
     >>> isolate(2, [1, 2, 3])
     [(2, 1), (1, 2), (2, 3), (3, 2)]
     """
-    others = [other for other in everyone if other != one]
-    return [link for other in others for link in ((one, other), (other, one))]
+    return split([one], (other for other in everyone if other != one))
 
 
 def split(left: Iterable[EndpointId], right: Iterable[EndpointId]) -> list[Link]:
@@ -344,7 +342,7 @@ def split(left: Iterable[EndpointId], right: Iterable[EndpointId]) -> list[Link]
     >>> split([1], [2, 3])
     [(1, 2), (2, 1), (1, 3), (3, 1)]
     """
-    return [link for pair in product(list(left), list(right)) for link in (pair, pair[::-1])]
+    return [link for pair in product(left, right) for link in (pair, pair[::-1])]
 
 
 def one_way(sources: Iterable[EndpointId], targets: Iterable[EndpointId]) -> list[Link]:
@@ -353,11 +351,7 @@ def one_way(sources: Iterable[EndpointId], targets: Iterable[EndpointId]) -> lis
     >>> one_way([1], [2, 3])
     [(1, 2), (1, 3)]
     """
-    return [
-        (source, target)
-        for source, target in product(list(sources), list(targets))
-        if source != target
-    ]
+    return [(source, target) for source, target in product(sources, targets) if source != target]
 
 
 def bridge(order: list[EndpointId]) -> list[Link]:
@@ -367,12 +361,6 @@ def bridge(order: list[EndpointId]) -> list[Link]:
     [(1, 3), (3, 1)]
     """
     size = len(order)
-    return list(_distant_links(order, size))
-
-
-def _distant_links(order: list[EndpointId], size: int) -> Iterator[Link]:
-    for left, right in product(range(size), range(size)):
-        distance = abs(left - right)
-        around = size - distance if size > 3 else distance
-        if distance and min(distance, around) > 1:
-            yield order[left], order[right]
+    near = {0, 1, size - 1} if size > 3 else {0, 1}
+    places = product(range(size), repeat=2)
+    return [(order[left], order[right]) for left, right in places if abs(left - right) not in near]

@@ -10,6 +10,7 @@ append was executed twice.
 
 from collections import Counter
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from functools import partial
 from itertools import accumulate
 from typing import Any, Protocol
@@ -90,7 +91,6 @@ class ClientProcess:
         self.random = world.random(f"client {id}")
         self._clock = Clock(self.random.uniform(1.0, 1000.0), 1.0)
         self._timer_at = float("inf")
-        self._turn_scheduled = False
         self.core = self._new_core()
         network.add(self)
 
@@ -139,7 +139,6 @@ class ClientProcess:
         self.end_turn()
 
     def send(self, member: EndpointId, message: Any) -> None:
-        """Send a request."""
         self._network.send(self.id, member, message)
 
     def end_turn(self) -> None:
@@ -208,22 +207,15 @@ class ResultChecker(Protocol):
         """A client was told how many keys a range deletion has deleted."""
 
 
+@dataclass(eq=False, repr=False)
 class RangeScan:
     """Reads a range in parts, as `AsyncKv.range` does, and passes the whole result to `done`."""
 
-    def __init__(
-        self,
-        core: ClientCore,
-        query: Range,
-        level: ReadLevel | StalenessBound,
-        deadline: float,
-        done: Callable[[Any], None],
-    ) -> None:
-        self._core = core
-        self._first = LimitedRangePager(query)
-        self._level = level
-        self._deadline = deadline
-        self._done = done
+    _core: ClientCore
+    _first: LimitedRangePager
+    _level: ReadLevel | StalenessBound
+    _deadline: float
+    _done: Callable[[Any], None]
 
     def begin(self) -> PendingOperation:
         """Ask for the next part."""
@@ -312,7 +304,7 @@ class KvClient(WorkloadClient):
         deadline = self.now + self.scenario.timeout_s
         try:
             if isinstance(operation, Range) and operation.end is not None:
-                scan = RangeScan(self.core, operation, level, deadline, done)
+                scan = RangeScan(self.core, LimitedRangePager(operation), level, deadline, done)
                 pending = scan.begin()
             elif isinstance(operation, Range):
                 pending = self.core.read(operation, level, deadline, done)
@@ -405,8 +397,6 @@ class KvClient(WorkloadClient):
                 self._seen[key] = None
             case Range(key, None), RangeDone():
                 self._seen[key] = result.pairs[0].value if result.pairs else None
-            case _:
-                pass
 
     # --- what they do -----------------------------------------------------------------------------
 

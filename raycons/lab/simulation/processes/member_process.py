@@ -19,7 +19,7 @@ from raycons.lab.simulation.environment.disk import Disk
 from raycons.lab.simulation.environment.network import EndpointId, Network, replica_at
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.world import World
-from raycons.runtime.member.admission import rejection_reason
+from raycons.runtime.member.admission import member_greeting, rejection_reason
 from raycons.runtime.member.engine import Engine
 from raycons.runtime.member.links import PeerLinks
 from raycons.runtime.member.serving.pacing import CLIENT_BYTES
@@ -27,8 +27,8 @@ from raycons.runtime.member.storage.layout import bootstrap
 from raycons.runtime.member.storage.peers import PeerTable
 from raycons.runtime.stamps import SEED_BYTES, make_stamp
 from raycons.runtime.state_machines.contract import Machine, State
-from raycons.runtime.store.incarnations import Incarnation, record_opening
-from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, Address, ClientId, Greeting
+from raycons.runtime.store.incarnations import record_opening
+from raycons.runtime.transport.contract import Address, ClientId, Greeting
 
 GROUP = 1
 CLUSTER = "simulated"
@@ -50,10 +50,10 @@ class MemberProcess:
     # As in `ReplicaState`, a small `__dict__` makes calls faster. A tracer needs the `__dict__`.
     __slots__ = (
         "__dict__", "_asked_sync", "_book", "_clients", "_closed", "_counted", "_due_at",
-        "_endpoints", "_greeting", "_inbox", "_links", "_make_machine", "_met", "_network",
+        "_endpoints", "_inbox", "_links", "_make_machine", "_met", "_network",
         "_next_client", "_peers", "_random", "_scenario", "_timer_at", "_timer_for", "_turn_owed",
         "_turn_scheduled", "_world", "address", "clock", "destroyed", "disk", "duty", "engine",
-        "id", "incarnation", "nonce", "paused", "running", "sent", "stays_down",
+        "greeting", "id", "incarnation", "nonce", "paused", "running", "sent", "stays_down",
     )  # fmt: skip
 
     def __init__(
@@ -131,7 +131,7 @@ class MemberProcess:
 
     def _open(self) -> None:
         opening = record_opening(self.disk, partial(self._random.getrandbits, 63))
-        self._greeting = self._make_greeting(opening)
+        self.greeting = member_greeting(CLUSTER, self.id, self.nonce, opening, ("", self.address))
         self._book = PeerTable(self.disk)
         self._links = PeerLinks(self.id)
         self.engine = self._open_engine(
@@ -165,18 +165,6 @@ class MemberProcess:
     @cached_property
     def _seeds(self) -> Random:
         return self._world.random(f"seeds {self.address}")
-
-    def _make_greeting(self, opening: Incarnation) -> Greeting:
-        return Greeting(
-            versions=SUPPORTED_VERSIONS,
-            cluster=CLUSTER,
-            id=self.id,
-            nonce=self.nonce,
-            incarnation=opening.incarnation,
-            opening=opening.opening,
-            address=("", self.address),
-            earlier=opening.earlier,
-        )
 
     def crash(self) -> None:
         """Crash the process; its disk loses what it had not synced."""
@@ -280,10 +268,6 @@ class MemberProcess:
 
     # --- connections ------------------------------------------------------------------------------
 
-    @property
-    def greeting(self) -> Greeting:
-        return self._greeting
-
     def admits(self, peer: EndpointId, greeting: Greeting | None) -> bool:
         """See Endpoint. As in production, a second process with a connected id is refused."""
         if greeting is None:
@@ -291,7 +275,7 @@ class MemberProcess:
         assert self.engine is not None
         if self._peers.get(greeting.id, peer) != peer:
             return False
-        reason = rejection_reason(self._greeting, self.engine.configuration, self._book, greeting)
+        reason = rejection_reason(self.greeting, self.engine.configuration, self._book, greeting)
         if reason is not None:
             self._world.log_event("refused", peer, "->", self.address, reason)
             self._counted("peer-refused", {})
@@ -333,7 +317,6 @@ class MemberProcess:
             self.disk.request_sync(
                 self._asked_sync, partial(self._became_durable, self.incarnation)
             )
-
         if self._book.addresses.get(greeting.id) != before:
             self._refresh_addresses()
 

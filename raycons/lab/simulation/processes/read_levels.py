@@ -8,6 +8,7 @@ reads its own writes, and no result is older than `max_lag`, by the virtual cloc
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass
 from random import Random
 from typing import Any
 
@@ -69,23 +70,16 @@ class RevisionTimeline:
         return self._revisions[max(0, bisect_right(self._times, time) - 1)]
 
 
+@dataclass(eq=False, repr=False)
 class SessionExpectations:
-    """What the session of one client must see.
+    """What the session of one client must see."""
 
-    `committed` returns the store's newest revision, and `slowest` is the least rate of a clock.
-    """
+    _timeline: RevisionTimeline
+    _committed: Callable[[], int]  # returns the store's newest revision
+    _slowest: float  # the least rate of a clock
+    _counts: Counter[str]
 
-    def __init__(
-        self,
-        timeline: RevisionTimeline,
-        committed: Callable[[], int],
-        slowest: float,
-        counts: Counter[str],
-    ) -> None:
-        self._timeline = timeline
-        self._committed = committed
-        self._slowest = slowest
-        self._counts = counts
+    def __post_init__(self) -> None:
         self._revision = 0  # what later session reads must include
 
     def min_revision(self, level: ReadLevel | StalenessBound, now: float) -> int:

@@ -20,12 +20,12 @@ Any voter can continue a change, and it does no harm if several do so at the sam
 """
 
 from collections.abc import Callable
-from functools import partial
+from dataclasses import dataclass
 from random import Random
 from typing import NamedTuple
 
 from raycons.consensus import membership
-from raycons.consensus.configuration import Configuration, Peer, Role
+from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import Send
 from raycons.consensus.paxos.caspaxos.messages import (
     Epoch,
@@ -44,7 +44,6 @@ from raycons.runtime.member.caspaxos.reconfiguring import CONFIGURATION_KEY, COP
 from raycons.runtime.member.caspaxos.register_storage import KnownConfiguration, RegisterStorage
 from raycons.runtime.member.ports import EnginePorts
 from raycons.runtime.member.protocol import (
-    Action,
     AddLearner,
     ChangeMembership,
     MembershipChanged,
@@ -53,6 +52,7 @@ from raycons.runtime.member.protocol import (
     RemoveReplica,
     ReserveId,
 )
+from raycons.runtime.member.serving.management import CODES, plan_change
 from raycons.runtime.transport.contract import ClientId
 
 
@@ -66,31 +66,23 @@ class _RequestedChange(NamedTuple):
     finished: Callable[[Configuration], bool]
 
 
+@dataclass(eq=False, repr=False)
 class ConfigurationManager:
     """The configuration known to one member, and the changes that it makes."""
 
-    def __init__(
-        self,
-        storage: RegisterStorage,
-        proposer: Proposer,
-        ports: EnginePorts,
-        random: Random,
-        adopted: Callable[[KnownConfiguration], None],
-    ) -> None:
-        """`adopted` is called with each newer configuration."""
-        self._id = storage.identity.id
-        self._storage = storage
-        self._proposer = proposer
-        self._ports = ports
-        self._random = random
-        self._adopted = adopted
+    _storage: RegisterStorage
+    _proposer: Proposer
+    _ports: EnginePorts
+    _random: Random
+    _adopted: Callable[[KnownConfiguration], None]  # called with each newer configuration
+
+    def __post_init__(self) -> None:
+        self._id = self._storage.identity.id
         self._effects: list[Send] = []
         self._under_way: dict[Reconfigure, _RequestedChange] = {}
-        self._in_joint_epoch: list[
-            _RequestedChange
-        ] = []  # chosen, but the joint epoch has not ended
+        self._in_joint_epoch: list[_RequestedChange] = []  # chosen, but not finished
         self._copier: PacedCopier | None = None
-        self._timer = CopyTimer(proposer, random)
+        self._timer = CopyTimer(self._proposer, self._random)
 
     @property
     def epoch(self) -> Epoch:
@@ -122,10 +114,8 @@ class ConfigurationManager:
             text = "all members of a CASPaxos cluster are equal: there is no leader to choose"
             refusal = RefusalCode.INVALID, text
         elif self._id not in configuration.ids:
-            refusal = (
-                RefusalCode.UNAVAILABLE,
-                "this member is not, or is no longer, part of the cluster",
-            )
+            text = "this member is not, or is no longer, part of the cluster"
+            refusal = RefusalCode.UNAVAILABLE, text
         elif message.based_on != self.epoch:
             text = f"the configuration has epoch {self.epoch}, not {message.based_on}"
             refusal = RefusalCode.CONFIGURATION_CHANGED, text
@@ -148,11 +138,8 @@ class ConfigurationManager:
         try:
             successor = next_configuration(configuration, action)
         except membership.BadChange as error:
-            return _CODES[error.code], str(error)
-        finished: Callable[[Configuration], bool] = _always
-        value = configuration.next_id if isinstance(action, ReserveId) else action.id
-        if isinstance(action, RemoveReplica):
-            finished = partial(_excludes, action.id)
+            return CODES[error.code], str(error)
+        _, value, finished = plan_change(action, configuration)
         asked = Reconfigure(self.epoch, successor, self._random.getrandbits(48))
         self._proposer.submit(CONFIGURATION_KEY, asked, now)
         self._under_way[asked] = _RequestedChange(client, request, successor, value, finished)
@@ -233,7 +220,6 @@ class ConfigurationManager:
     # --- distribution -----------------------------------------------------------------------------
 
     def send_configuration(self, to: ReplicaId) -> None:
-        """Send the configuration to a member."""
         if self.epoch and to != self._id:
             round = self._storage.proposer.round
             self._effects.append(Send(to, Inform(self.epoch, self.configuration, round)))
@@ -288,38 +274,23 @@ class ConfigurationManager:
             self._timer.wait_for_answers(now)
 
     def handle_stamp_ack(self, sender: ReplicaId, message: Inherited, now: float) -> None:
-        """A new voter stored the stamp of erased registers; after a quorum, the old voters can
-        leave.
-        """
+        """Let the old voters leave once a quorum of new ones has the stamp of erased registers."""
         if self._copier is not None and self._copier.handle_stamp_ack(sender, message):
             settled = membership.leave_joint(self.configuration)
             self._proposer.submit(CONFIGURATION_KEY, Reconfigure(self.epoch, settled), now)
 
 
-_CODES = {
-    "no-such-member": RefusalCode.NO_SUCH_MEMBER,
-    "last-voter": RefusalCode.LAST_VOTER,
-    "invalid": RefusalCode.INVALID,
-}
-
-
-def next_configuration(configuration: Configuration, action: Action) -> Configuration:
+def next_configuration(
+    configuration: Configuration, action: ReserveId | AddLearner | RemoveReplica
+) -> Configuration:
     """The configuration after `action`; it is joint if the voters change.
 
     Raises BadChange if the action is invalid.
     """
-    match action:
-        case ReserveId():
-            return membership.reserve(configuration)
-        case AddLearner(id, nonce, host, voter, replaces):
-            role = Role.JOINING if voter else Role.LEARNER
-            joiner = Peer(id, nonce, role, replaces=replaces, host=host)
-            added = membership.add(configuration, joiner)
-            return membership.promote(added, id) if voter else added
-        case RemoveReplica(id):
-            return membership.remove(configuration, id)
-        case _:
-            raise AssertionError(f"{action} is not a configuration change")
+    successor = plan_change(action, configuration).change(configuration)
+    if isinstance(action, AddLearner) and action.voter:  # it has no log to catch up with
+        return membership.promote(successor, action.id)
+    return successor
 
 
 def quorums_of(configuration: Configuration, id: ReplicaId) -> QuorumSystem | None:
@@ -329,11 +300,3 @@ def quorums_of(configuration: Configuration, id: ReplicaId) -> QuorumSystem | No
     before they erase a register.
     """
     return configuration.quorums if id in configuration.ids else None
-
-
-def _always(_: Configuration) -> bool:
-    return True
-
-
-def _excludes(id: ReplicaId, configuration: Configuration) -> bool:
-    return not configuration.joint and id not in configuration.ids

@@ -63,14 +63,10 @@ from raycons.runtime.member.caspaxos.reconfiguring import (
     Reconfigure,
     reconfigure,
 )
-from raycons.runtime.member.caspaxos.register_storage import (
-    KnownConfiguration,
-    RegisterStorage,
-    bootstrap,
-)
+from raycons.runtime.member.caspaxos.register_storage import KnownConfiguration, RegisterStorage
 from raycons.runtime.member.caspaxos.service import RegisterService
 from raycons.runtime.member.caspaxos.tombstones import Tombstones
-from raycons.runtime.member.contract import Addresses
+from raycons.runtime.member.contract import Addresses, WithoutLog
 from raycons.runtime.member.ports import EnginePorts
 from raycons.runtime.member.protocol import (
     ChangeMembership,
@@ -86,8 +82,6 @@ from raycons.runtime.state_machines.register import REMEDY, Quiesce, RegisterMac
 from raycons.runtime.store.contract import Store
 from raycons.runtime.store.incarnations import incarnation
 from raycons.runtime.transport.contract import ClientId
-
-__all__ = ["RegisterEngine", "bootstrap"]
 
 COLLECT = Quiesce("collect")
 # Messages that must wait for the disk. They include configurations: if a member sent one, forgot it
@@ -108,7 +102,7 @@ class RegisterTransition:
 
     def change(self, value: bytes, erased: Stamp, round: int, requests: Sequence[Any]) -> Change:
         if type(requests[0]) is Reconfigure:
-            return Change(*reconfigure(value, list(requests)))
+            return reconfigure(value, requests)
         update = self._registry.change(value, erased, round, requests)
         return Change(update.value, update.deleted, update.outcomes)
 
@@ -117,16 +111,14 @@ class RegisterTransition:
 
 
 class AgeRaised(NamedTuple):
-    """A message of this member to itself: the proposer's higher age, which `order` requests, is on
-    disk.
-    """
+    """This member to itself: the proposer's higher age, which `order` requests, is on disk."""
 
     collector: ReplicaId
     order: Outgrow
     state: ProposerState
 
 
-class RegisterEngine:
+class RegisterEngine(WithoutLog):
     """One member of one CASPaxos group; a `GroupEngine`."""
 
     def __init__(
@@ -145,7 +137,6 @@ class RegisterEngine:
         Raises StoreCorrupt if they are inconsistent.
         """
         self.group = group
-        self.state = None  # a deletion replaces the value
         self._store = store
         self._ports = ports
         self._storage = RegisterStorage(store, group)
@@ -254,9 +245,6 @@ class RegisterEngine:
     def update_addresses(self, addresses: Addresses) -> None:
         self._service.update_addresses(addresses)
 
-    def all_connected(self, now: float) -> None:
-        """See GroupEngine: there is no leader to elect."""
-
     def connection_lost(self, peer: ReplicaId, now: float) -> None:
         """See GroupEngine: requests to the peer are repeated after their timeout."""
         self._service.peer_lost(peer)
@@ -348,18 +336,6 @@ class RegisterEngine:
             if not self.proposer.pending:
                 return
 
-    def set_load(self, load: float) -> None:
-        """See GroupEngine: it has no entries to fill."""
-
-    def set_free_space(self, free_bytes: int, margin_bytes: int) -> None:
-        """See GroupEngine: this member receives no snapshots."""
-
-    def set_disk_pressure(self, *, scarce: bool) -> None:
-        """See GroupEngine: it has no log."""
-
-    def shutdown(self) -> None:
-        """See GroupEngine: the store has all changes."""
-
     # --- messages ---------------------------------------------------------------------------------
 
     def _send(self, to: ReplicaId, message: Message | AgeRaised) -> None:
@@ -369,7 +345,6 @@ class RegisterEngine:
             self._out[to].append(message)
 
     def _flush(self) -> None:
-        """Send the bundles."""
         if not self._out:
             return
         out, self._out = self._out, defaultdict(list)
@@ -401,9 +376,8 @@ class RegisterEngine:
             return
         match message:
             case Outgrow(_, _, _, epoch) if epoch != self.config_manager.epoch:
-                self._handle_other_epoch(
-                    sender, epoch
-                )  # a member that is no acceptor learns of epochs only here
+                # A member that is no acceptor learns of epochs only here.
+                self._handle_other_epoch(sender, epoch)
             case Outgrow(_, _, round):
                 older = self._storage.proposer.older(round)
                 self._storage.save_proposer(older)
@@ -458,9 +432,7 @@ class RegisterEngine:
             self._answer(sender, answer)
 
     def _handle_other_epoch(self, sender: ReplicaId, epoch: Epoch) -> None:
-        """Handle a message of another epoch: of the two members, the one in the older epoch gets
-        the configuration of the newer one.
-        """
+        """Have the member in the older epoch get the configuration of the newer one."""
         if epoch < self.config_manager.epoch:
             self.config_manager.send_configuration(sender)
         self._send(sender, Elsewhere(self.config_manager.epoch))

@@ -10,9 +10,7 @@ from raycons.runtime.member.caspaxos.register_storage import RegisterStorage
 PAGE_REGISTERS = 1024
 PAGE_BYTES = 4 * 1024 * 1024  # of values in a page, which has at least one register
 
-RegisterRow = tuple[
-    Key, Ballot, bool, bytes
-]  # accepted ballot, whether deleted, digest of the bytes
+RegisterRow = tuple[Key, Ballot, bool, bytes]  # accepted ballot, whether deleted, value's digest
 
 
 def list_registers(storage: RegisterStorage, behind: Key) -> list[RegisterRow]:

@@ -69,7 +69,6 @@ class RegisterStorage:
         keys = GroupKeys(group)
         self._store = store
         self._prefix = keys.log
-        self._keys = keys
         self._configuration_key = _configuration_key(keys)
         self._proposer_key = keys.log + b"proposer"
         self._acceptor_key = keys.log + b"acceptor"
@@ -165,17 +164,14 @@ class RegisterStorage:
     # --- other records ----------------------------------------------------------------------------
 
     def save_proposer(self, state: ProposerState) -> None:
-        """Store the proposer's state."""
         self.proposer = state
         self._batch.put(Space.META, self._proposer_key, _encode(state))
 
     def save_acceptor(self, state: AcceptorState) -> None:
-        """Store the acceptor's state."""
         self.acceptor = state
         self._batch.put(Space.META, self._acceptor_key, _encode(state))
 
     def save_configuration(self, known: KnownConfiguration) -> None:
-        """Store the configuration of a new epoch."""
         if self._to_copy is not None:
             self._to_copy.close()
             self._to_copy = None

@@ -10,6 +10,7 @@ turn out much larger than estimated, the member discards them, and the read wait
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 import msgspec
@@ -80,39 +81,29 @@ class OperationBatch(msgspec.Struct, eq=False):
     touched: bool = False  # whether some operation was or may have been carried out
 
 
+@dataclass(eq=False, repr=False)
 class RegisterService:
     """Handles clients' messages at one member."""
 
-    def __init__(
-        self,
-        id: ReplicaId,
-        proposer: Proposer,
-        registry: RegisterMachine,
-        ports: EnginePorts,
-        incarnation: int,
-        max_queries_bytes: int,
-        size_of: Callable[[bytes], int],
-    ) -> None:
-        """`incarnation` counts the openings of this member's store.
+    _id: ReplicaId
+    _proposer: Proposer
+    _registry: RegisterMachine
+    _ports: EnginePorts
+    _incarnation: int  # counts the openings of this member's store
+    _max_queries_bytes: int
+    _size_of: Callable[[bytes], int]  # estimates the size of a register's value
 
-        `size_of` estimates the size of a register's value.
-        """
-        self._size_of = size_of
-        self._max_queries_bytes = max_queries_bytes
-        self._id = id
-        self._proposer = proposer
-        self._registry = registry
-        self._ports = ports
+    def __post_init__(self) -> None:
         self._clients: dict[ClientId, dict[OperationBatch, list[tuple[bytes, Request]]]] = {}
         self._addresses: Addresses = ()
         # Makes session numbers unique: no other process has both the same id and incarnation.
-        self._process = (id % 2**12) << 14 | incarnation % 2**14
+        self._process = (self._id % 2**12) << 14 | self._incarnation % 2**14
         self._stamp = 0  # of the last session
         self._count = 0  # the number of sessions with this stamp
         self._command_bytes = 0  # of the large commands that wait
         self._decided_at = -NEVER
-        self.read_pacer = ReadPacer(ports, self._begin_large_read)
-        self.probes = Probes(self._queued_s, incarnation)
+        self.read_pacer = ReadPacer(self._ports, self._begin_large_read)
+        self.probes = Probes(self._queued_s, self._incarnation)
         self.serves = False  # whether this member is part of the cluster
 
     @property
@@ -189,9 +180,8 @@ class RegisterService:
                     frame.reserved_bytes = len(message.payload)
                 self._begin(frame, operations, identity, now)
             case sessions.OpenSession(_, ttl_s):
-                self._answer(
-                    client, message.request, sessions.SessionOpened(self._new_session(), ttl_s)
-                )
+                opened = sessions.SessionOpened(self._new_session(), ttl_s)
+                self._answer(client, message.request, opened)
             case sessions.KeepAlive() | sessions.CloseSession():
                 self._answer(client, message.request, sessions.SessionOk())
             case _:

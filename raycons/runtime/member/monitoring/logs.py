@@ -39,10 +39,10 @@ class RepeatFilter(logging.Filter):
         return is_new
 
 
-def log_to_file(name: str) -> Path | None:
+def log_to_file(name: str) -> None:
     """Send this process's raycons log to `raycons-<name>.log` in Ray's log directory.
 
-    Returns the file, or None if Ray's directory is unknown and the log goes to stderr.
+    If that directory is unknown, the log goes to stderr.
     """
     claim_worker()  # the notice of its death does not belong on the user's terminal either
     logger = logging.getLogger("raycons")
@@ -61,7 +61,6 @@ def log_to_file(name: str) -> Path | None:
         logger.addHandler(file)
         screen.setLevel(logging.ERROR)
     logger.addHandler(screen)
-    return path if directory is not None else None
 
 
 def ray_log_directory() -> Path | None:

@@ -18,6 +18,17 @@ SYNCS_REMEMBERED = 32  # for the median duration
 STATUS_EVERY = 5
 LATENCY_BOUNDS_S = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 2.0]
 BATCH_BOUNDS_BYTES = [128.0, 512.0, 2048.0, 8192.0, 32768.0, 131072.0, 524288.0]
+HISTOGRAMS = {
+    "raycons_sync_seconds": ("Time of one disk sync (a sample)", LATENCY_BOUNDS_S),
+    "raycons_commit_seconds": (
+        "Time from a command's arrival at the leader to its answer (a sample)",
+        LATENCY_BOUNDS_S,
+    ),
+    "raycons_batch_bytes": (
+        "Size of a frame of commands as it arrives (a sample)",
+        BATCH_BOUNDS_BYTES,
+    ),
+}
 
 # Fields of the status that count from the start of the process. They are counters, not also gauges,
 # because Ray would add two metrics with one name.
@@ -85,27 +96,14 @@ class MetricsExporter:
         """Register the metrics in Ray. Entries up to index `commit` don't count as new commits."""
         from ray.util import metrics
 
-        tags = ("cluster", "replica")
         self._tags = {"cluster": cluster, "replica": str(replica)}
         self._metrics = metrics
-        self._tag_keys = tags
+        self._tag_keys = tags = tuple(self._tags)
         self._counters: dict[str, Any] = {}
         self._gauges: dict[str, Any] = {}
         self._histograms = {
             name: metrics.Histogram(name, description, boundaries=bounds, tag_keys=tags)
-            for name, description, bounds in (
-                ("raycons_sync_seconds", "Time of one disk sync (a sample)", LATENCY_BOUNDS_S),
-                (
-                    "raycons_commit_seconds",
-                    "Time from a command's arrival at the leader to its answer (a sample)",
-                    LATENCY_BOUNDS_S,
-                ),
-                (
-                    "raycons_batch_bytes",
-                    "Size of a frame of commands as it arrives (a sample)",
-                    BATCH_BOUNDS_BYTES,
-                ),
-            )
+            for name, (description, bounds) in HISTOGRAMS.items()
         }
         self._last_commit = commit
         self._last_totals = dict.fromkeys(TOTALS, 0)

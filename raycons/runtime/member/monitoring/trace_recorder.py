@@ -71,11 +71,9 @@ class TraceRecorder:
         self._committed = 0
 
     def sent(self, to: ReplicaId, message: Any) -> None:
-        """Record a message to a peer."""
         self._message(Kind.SENT, to, message)
 
     def received(self, sender: ReplicaId, message: Any) -> None:
-        """Record a message from a peer."""
         self._message(Kind.RECEIVED, sender, message)
 
     def _message(self, kind: Kind, peer: ReplicaId, message: Any) -> None:
@@ -166,7 +164,6 @@ class TraceRecorder:
         )
 
     def committed(self, index: int) -> None:
-        """Record the commit index."""
         if index != self._committed:
             self._committed = index
             self.note(Kind.COMMITTED, index=index)

@@ -1,10 +1,11 @@
 """Faults that tests inject into a member: on its network and on its disk."""
 
+from raycons.charts.events import Kind
 from raycons.errors import BadArgument
 from raycons.runtime.member.process.local_store import LocalStore
 from raycons.runtime.member.process.trace_subscription import TraceSubscription
-from raycons.runtime.member.process.transports import MemberTransports
 from raycons.runtime.member.spec import MemberSpec
+from raycons.runtime.transport.network_filter import NetworkFilter
 
 
 class InjectedFaults:
@@ -14,34 +15,32 @@ class InjectedFaults:
         self._spec = spec
         self._local = local
         self._trace = trace
-        self._transports: MemberTransports | None = None  # once the member serves
+        self._gate = NetworkFilter()  # without effect, until the member serves
         self.is_isolated = self._isolates_clients = False
         self._lost_out = self._lost_in = 0.0
 
-    def attach(self, transports: MemberTransports) -> None:
-        """Apply network faults to these transports, including those that were injected earlier."""
-        self._transports = transports
+    def attach(self, gate: NetworkFilter) -> None:
+        """Apply network faults to this filter, including those that were injected earlier."""
+        self._gate = gate
         if self.is_isolated:
-            transports.isolate(clients=self._isolates_clients)
-        transports.drop_messages(outward=self._lost_out, inward=self._lost_in)
+            gate.isolate(clients=self._isolates_clients)
+        gate.drop_messages(outward=self._lost_out, inward=self._lost_in)
 
     def isolate(self, *, clients: bool) -> None:
         """Disconnect the member from its peers, and from clients if requested."""
         self._check_allowed()
         self.is_isolated = True
         self._isolates_clients = self._isolates_clients or clients
-        self._trace.isolated()
-        if self._transports is not None:
-            self._transports.isolate(clients=clients)
+        self._trace.note(Kind.CUT, "cut off")
+        self._gate.isolate(clients=clients)
 
     def heal(self) -> None:
         """End the isolation, and the loss of messages."""
         self._check_allowed()
         self.is_isolated = self._isolates_clients = False
         self._lost_out = self._lost_in = 0.0
-        self._trace.healed()
-        if self._transports is not None:
-            self._transports.heal()
+        self._trace.note(Kind.HEALED, "can talk to all")
+        self._gate.heal()
 
     def drop_messages(self, *, outward: float, inward: float) -> None:
         """Drop these shares of the messages that the member sends and receives."""
@@ -50,8 +49,7 @@ class InjectedFaults:
             if not 0 <= share <= 1:
                 raise BadArgument(f"{name}={share!r}: expected a fraction from 0 to 1")
         self._lost_out, self._lost_in = outward, inward
-        if self._transports is not None:
-            self._transports.drop_messages(outward=outward, inward=inward)
+        self._gate.drop_messages(outward=outward, inward=inward)
 
     def slow_disk(self, delay_s: float) -> None:
         """Delay each sync by `delay_s`."""

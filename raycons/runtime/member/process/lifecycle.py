@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import CommittedEntryConflict
 from raycons.errors import StoreCorrupt, StoreError, Unavailable
+from raycons.runtime.member.admission import member_greeting
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.member.monitoring.metrics import MetricsExporter
 from raycons.runtime.member.opening import bootstrap, key_value_limits
@@ -62,7 +63,7 @@ from raycons.runtime.state_machines.contract import Machine, State
 from raycons.runtime.state_machines.kv import KeyValueMachine
 from raycons.runtime.state_machines.sessions.table import SessionTable
 from raycons.runtime.store.contract import Space, Store
-from raycons.runtime.transport.contract import SUPPORTED_VERSIONS, Address, Greeting, PeerId
+from raycons.runtime.transport.contract import Address, PeerId
 from raycons.runtime.transport.tasks import report_death
 
 if TYPE_CHECKING:
@@ -224,19 +225,10 @@ class MemberProcess:
     # --- serving ----------------------------------------------------------------------------------
 
     async def _serve(self, store: Store, search_after_s: float = FIRST_SEARCH_S) -> None:
-        spec, opening = self.spec, self.local.opening
+        spec = self.spec
         self.duty = read_identity(store, GROUP).duty
         self.local.save_duty(self.duty)
-        greeting = Greeting(
-            versions=SUPPORTED_VERSIONS,
-            cluster=spec.uuid,
-            id=spec.id,
-            nonce=self.local.nonce,
-            incarnation=opening.incarnation,
-            opening=opening.opening,
-            address=None,
-            earlier=opening.earlier,
-        )
+        greeting = member_greeting(spec.uuid, spec.id, self.local.nonce, self.local.opening)
         make_shell = pickle.loads(spec.runner) if spec.runner else EngineRunner
         shell: EngineRunner = make_shell(
             greeting=greeting,
@@ -255,7 +247,7 @@ class MemberProcess:
         if self.local.link is not None:
             shell.archiving.open(self.local.link, boottime())
         self._transports = await start_transports(spec, greeting, shell, store)
-        self.faults.attach(self._transports)
+        self.faults.attach(shell.gate)
         self.local.save_address(self._transports.transport.address)
         self._serving_since = boottime()
         shell.start(self._transports.transport)

@@ -9,7 +9,6 @@ import contextlib
 import logging
 import os
 import secrets
-from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -68,11 +67,9 @@ class LocalStore:
         if self._spec.storage == "memory":
             if self.store is None:
                 return NoStoreReason(MemberState.VACANT, "a store in memory ends with its process")
-            await self._record_opening(
-                self.store
-            )  # peers must distinguish it from the last opening
+            await self._record_opening(self.store)  # peers must tell it from the last opening
             return None
-        self.host = await _on_thread(lambda: directory.host_id(self.root))
+        self.host = await asyncio.to_thread(directory.host_id, self.root)
         if not (exists(self.path) and self.path.is_dir()):
             return NoStoreReason(MemberState.VACANT, f"there is no store at {self.path}")
         identity = directory.read_identity(self.path)
@@ -103,7 +100,7 @@ class LocalStore:
             self.store = MemoryStore()
             await self._record_opening(self.store)
             return
-        identity = await _on_thread(self.create_directory)
+        identity = await asyncio.to_thread(self.create_directory)
         self.nonce = identity.nonce
         self.directory = directory.open(self.root, spec.cluster, spec.id)
         self.directory.save_secret(spec.secret)
@@ -124,15 +121,15 @@ class LocalStore:
     async def _open_database(self, held: directory.MemberDirectory) -> None:
         with contextlib.suppress(OSError):  # `open_store` raises a better error
             # Release the reserved space if the disk was full when the last process ended.
-            await _on_thread(lambda: SpaceReserve(held.database_path).check_free_space())
-        store = await _on_thread(held.open_store)
+            await asyncio.to_thread(lambda: SpaceReserve(held.database_path).check_free_space())
+        store = await asyncio.to_thread(held.open_store)
         self.store = self.database = store
         if self._spec.fault_injection:
             self.store = self.faulty = FaultyStore(store)
         await self._record_opening(self.store)
 
     async def _record_opening(self, store: Store) -> None:
-        self.opening = await _on_thread(lambda: record_opening(store))
+        self.opening = await asyncio.to_thread(record_opening, store)
 
     async def save_gateways(self, order: str) -> None:
         """Keep the settings of the cluster's etcd gateways; raises StoreError."""
@@ -140,7 +137,7 @@ class LocalStore:
         if self.store is None:
             raise StoreError(f"replica {self._spec.id} has no open store")
         if held is not None:
-            await _on_thread(lambda: held.save_gateways(order))
+            await asyncio.to_thread(held.save_gateways, order)
         self.gateways = order
 
     async def keep_link(self, link: Link) -> None:
@@ -149,7 +146,7 @@ class LocalStore:
         if self.store is None:
             raise StoreError(f"replica {self._spec.id} has no open store")
         if held is not None:
-            await _on_thread(lambda: held.keep_link(msgspec.json.encode(link)))
+            await asyncio.to_thread(held.keep_link, msgspec.json.encode(link))
         self.link = link
 
     def save_duty(self, duty: Duty) -> None:
@@ -205,7 +202,3 @@ def _decode_link(stored: bytes | None, path: Path) -> Link | None:
         return None if stored is None else msgspec.json.decode(stored, type=Link)
     except msgspec.MsgspecError as error:  # without it, the member would serve unchecked
         raise StoreCorrupt(f"{path / directory.LINK} cannot be read: {error}") from error
-
-
-async def _on_thread[T](work: Callable[[], T]) -> T:
-    return await asyncio.get_running_loop().run_in_executor(None, work)

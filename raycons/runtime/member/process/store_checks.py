@@ -62,7 +62,6 @@ class StoreChecks:
             check.cancel()
 
     def close(self) -> None:
-        """End all checks."""
         for client in list(self._checks):
             self.cancel(client)
 

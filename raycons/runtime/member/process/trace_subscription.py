@@ -44,12 +44,7 @@ class TraceSubscription:
             self._recorder = None
             shell.set_recorder(None)
 
-    def isolated(self) -> None:
-        """Record that a test disconnected the member."""
+    def note(self, kind: Kind, text: str) -> None:
+        """Record an event, if a trace is running."""
         if self._recorder is not None:
-            self._recorder.note(Kind.CUT, "cut off")
-
-    def healed(self) -> None:
-        """Record that a test reconnected the member."""
-        if self._recorder is not None:
-            self._recorder.note(Kind.HEALED, "can talk to all")
+            self._recorder.note(kind, text)

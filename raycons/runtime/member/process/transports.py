@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Iterable
+from dataclasses import dataclass
 
 from raycons.errors import Unavailable
 from raycons.runtime.member.codec import MemberCodec
@@ -12,7 +13,6 @@ from raycons.runtime.store.contract import Batch, Space, Store
 from raycons.runtime.transport.actor import ActorMemberTransport
 from raycons.runtime.transport.actor_clients import ActorClients, WithActorClients
 from raycons.runtime.transport.contract import Greeting, MemberTransport
-from raycons.runtime.transport.network_filter import NetworkFilter
 from raycons.runtime.transport.settings import TransportSettings
 from raycons.runtime.transport.tcp import TcpMemberTransport
 from raycons.runtime.transport.tls import ray_tls_contexts
@@ -20,21 +20,13 @@ from raycons.runtime.transport.tls import ray_tls_contexts
 PORT_KEY = b"\xfe\xff\xff\xffport"  # next to the records of peers; no group has this number
 
 
+@dataclass(frozen=True)
 class MemberTransports:
     """The transports of one serving member; its actor's methods forward to them."""
 
-    def __init__(
-        self,
-        transport: MemberTransport,
-        gate: NetworkFilter,
-        clients: ActorClients,
-        peers: ActorMemberTransport | None,
-    ) -> None:
-        """`clients` handles actor calls of clients; `peers` those of peers, if they use any."""
-        self.transport = transport
-        self.clients = clients
-        self._gate = gate
-        self._peers = peers
+    transport: MemberTransport
+    clients: ActorClients  # handles the actor calls of clients
+    _peers: ActorMemberTransport | None  # and those of peers, if they use any
 
     @property
     def peers(self) -> ActorMemberTransport:
@@ -42,18 +34,6 @@ class MemberTransports:
         if self._peers is None:
             raise Unavailable("the members of this cluster use TCP, not actor calls")
         return self._peers
-
-    def isolate(self, *, clients: bool) -> None:
-        """Drop all messages to and from peers, and clients if requested; sockets stay open."""
-        self._gate.isolate(clients=clients)
-
-    def drop_messages(self, *, outward: float, inward: float) -> None:
-        """Drop these shares of the messages to and from peers and clients."""
-        self._gate.drop_messages(outward=outward, inward=inward)
-
-    def heal(self) -> None:
-        """Stop dropping messages."""
-        self._gate.heal()
 
 
 async def start_transports(
@@ -64,7 +44,6 @@ async def start_transports(
     Raises TransportError if no port is free.
     """
     settings = TransportSettings(max_frame_bytes=spec.member.max_frame_bytes)
-    gate = shell.gate
     if spec.transport == "actor":
         actors = ActorMemberTransport(
             greeting,
@@ -72,13 +51,13 @@ async def start_transports(
             MemberCodec(),
             resolve=member_resolver(spec.cluster),
             random=random.Random(),
-            gate=gate,
+            gate=shell.gate,
             settings=settings,
         )
-        return MemberTransports(actors, gate, actors.clients, actors)
-    sockets = await _listen(spec, greeting, shell, store, gate, settings)
+        return MemberTransports(actors, actors.clients, actors)
+    sockets = await _listen(spec, greeting, shell, store, settings)
     clients = ActorClients(greeting, shell, sockets.common)
-    return MemberTransports(WithActorClients(sockets, clients), gate, clients, None)
+    return MemberTransports(WithActorClients(sockets, clients), clients, None)
 
 
 async def _listen(
@@ -86,7 +65,6 @@ async def _listen(
     greeting: Greeting,
     shell: EngineRunner,
     store: Store,
-    gate: NetworkFilter,
     settings: TransportSettings,
 ) -> TcpMemberTransport:
     """Listen, on the last port if it is free, so that peers can reconnect."""
@@ -101,7 +79,7 @@ async def _listen(
         random=random.Random(),
         advertised_host=str(ray.util.get_node_ip_address()),  # type: ignore[no-untyped-call]
         ports=_ports(spec, store),
-        gate=gate,
+        gate=shell.gate,
         settings=settings,
         server_context=contexts.server,
         client_context=contexts.client,

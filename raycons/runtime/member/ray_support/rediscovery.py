@@ -53,16 +53,12 @@ async def _find(cluster: str, uuid: str, id: PeerId) -> FoundMember | None:
         handle = await ask_ray(actor_named, member_name(cluster, id))
         if handle is None:
             return None
-        introduction = await asyncio.wait_for(_fetch_info(handle), REPLY_TIMEOUT_S)
+        async with asyncio.timeout(REPLY_TIMEOUT_S):
+            introduction: MemberInfo = await handle.introduce.remote()
     except Unavailable, ConnectionError, TimeoutError, ray.exceptions.RayError:
         return None
     is_wanted = uuid in ("", introduction.uuid, without_run(introduction.uuid))
     return FoundMember(handle, introduction) if is_wanted else None
-
-
-async def _fetch_info(handle: Any) -> MemberInfo:
-    introduction: MemberInfo = await handle.introduce.remote()
-    return introduction
 
 
 def addresses(found: Mapping[PeerId, FoundMember]) -> dict[PeerId, Address]:

@@ -9,6 +9,7 @@ and commits need not wait. A short entry can change large values, so a full chun
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 
 import msgspec
@@ -58,35 +59,25 @@ class OutdatedRelease(Exception):
         )
 
 
+@dataclass(eq=False, repr=False)
 class Applier:
     """Applies entries to a group's state machine, answers the clients, and updates the store."""
 
-    def __init__(
-        self,
-        storage: ReplicaStorage,
-        machine: Machine,
-        requests: PendingRequests,
-        ports: EnginePorts,
-        settings: MemberSettings,
-        version: int,
-        configured: Callable[[Index, Configuration], None],
-    ) -> None:
-        """`version` is the newest format that the state machine can decode.
+    _storage: ReplicaStorage
+    _machine: Machine
+    _requests: PendingRequests
+    _ports: EnginePorts
+    _settings: MemberSettings
+    _version: int  # the newest format that the state machine can decode
+    # called when a configuration takes effect, with its entry's index
+    _configured: Callable[[Index, Configuration], None]
 
-        `configured` is called when a configuration takes effect, with the index of its entry.
-        """
+    def __post_init__(self) -> None:
         self.write_out_at = NEVER  # when to call `flush_chunk`
         self.apply_at = NEVER  # when to call `apply` at the latest
         self.is_blocked = False  # the state machine was not ready at the last `apply`
-        self._storage = storage
-        self._state = storage.state
-        self._machine = machine
-        self._is_ready = machine.readiness()
-        self._requests = requests
-        self._ports = ports
-        self._write_behind_s = settings.write_behind_s
-        self._version = version
-        self._configured = configured
+        self._state = self._storage.state
+        self._is_ready = self._machine.readiness()
         self.waiting: deque[Entry] = deque()  # committed entries that are not applied yet
         self.waiting_bytes = 0
         self.after_entry: Mapping[Index, Callable[[], None]] = {}  # to call before the next entry
@@ -145,7 +136,7 @@ class Applier:
         if self._state.full_chunks:
             self.write_out_at = now
         elif self.write_out_at == NEVER:
-            self.write_out_at = now + self._write_behind_s
+            self.write_out_at = now + self._settings.write_behind_s
 
     def shorten_backlog(self, max_bytes: int, now: float) -> None:
         """Apply up to `max_bytes` of the entries that exceed the backlog's limit.
@@ -177,7 +168,7 @@ class Applier:
         if self._state.full_chunks:
             self.write_out_at = now
         elif self._state.pending_chunks():
-            self.write_out_at = now + self._write_behind_s
+            self.write_out_at = now + self._settings.write_behind_s
         else:
             self.write_out_at = NEVER
 

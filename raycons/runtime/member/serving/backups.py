@@ -42,7 +42,7 @@ class Backups:
     @property
     def needs_view(self) -> bool:
         """Whether a copy waits for `open_views`."""
-        return bool(self._backups_requested())
+        return any(copy.stream is None for copy in self._copies.values())
 
     @property
     def streams(self) -> list[SnapshotStream]:
@@ -78,12 +78,11 @@ class Backups:
 
     def open_views(self, meta: SnapshotMeta) -> None:
         """Open the requested views. The store must have the whole state, which `meta` describes."""
-        for client in self._backups_requested():
-            copy = self._copies[client]
-            copy.stream = SnapshotStream(
-                copy.id, meta, self._state.view(), self._chunk_bytes, copy.tables
-            )
-            self._send_backup_chunk(client, copy, 0)
+        for client, copy in [*self._copies.items()]:
+            if copy.stream is None:
+                view = self._state.view()
+                copy.stream = SnapshotStream(copy.id, meta, view, self._chunk_bytes, copy.tables)
+                self._send_backup_chunk(client, copy, 0)
 
     def close_idle(self, now: float) -> None:
         """Close the copies that their clients have abandoned."""
@@ -102,21 +101,13 @@ class Backups:
         if copy is not None and copy.stream is not None:
             copy.stream.close()
 
-    def _backups_requested(self) -> list[ClientId]:
-        return [client for client, copy in self._copies.items() if copy.stream is None]
-
     def _send_backup_chunk(self, client: ClientId, copy: BackupStream, sequence: int) -> None:
         assert copy.stream is not None
         meta, piece = copy.stream.meta, copy.stream.chunk(sequence)
         answer = BackupChunk(copy.id)
         if piece is not None:
+            version = meta.configuration.version
             answer = BackupChunk(
-                copy.id,
-                piece.data,
-                piece.final,
-                meta.last[0],
-                meta.last[1],
-                meta.time_us,
-                meta.configuration.version,
+                copy.id, piece.data, piece.final, *meta.last, meta.time_us, version
             )
         self._ports.respond(client, StatusReply(copy.request, _encode(answer)))

@@ -18,6 +18,7 @@ idle.
 
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from raycons.config import MemberSettings
@@ -39,30 +40,20 @@ class _PendingRead(NamedTuple):
     read: Read
 
 
+@dataclass(eq=False, repr=False)
 class BoundedStalenessReads:
     """The reads with a bound at one member."""
 
-    def __init__(
-        self,
-        replica: Replica,
-        machine: Machine,
-        state: WriteBehindState,
-        ports: EnginePorts,
-        lag_s: Callable[[float], float],
-        answer: Callable[[ClientId, Read, float, float], None],
-        settings: MemberSettings,
-    ) -> None:
-        """`lag_s` returns how long ago the member had news from a leader.
+    _replica: Replica
+    _machine: Machine
+    _state: WriteBehindState
+    _ports: EnginePorts
+    _lag_s: Callable[[float], float]  # returns how long ago the member had news from a leader
+    # answers a read, given the age of the state and the time
+    _answer_read: Callable[[ClientId, Read, float, float], None]
+    _settings: MemberSettings
 
-        `answer` answers a read, given the age of the state and the time.
-        """
-        self._replica = replica
-        self._machine = machine
-        self._state = state
-        self._ports = ports
-        self._lag_s = lag_s
-        self._answer_read = answer
-        self._settings = settings
+    def __post_init__(self) -> None:
         self._waiting: deque[_PendingRead] = deque()
         # Everything acknowledged before this time is in the state.
         self._current_at = -NEVER
@@ -126,9 +117,7 @@ class BoundedStalenessReads:
                 self._waiting.append(asked)
 
     def tick(self, now: float) -> None:
-        """Ask the leader, because there were changes, or because its last answer was too early for
-        a read that waits.
-        """
+        """Ask the leader after changes, or if its last answer was too early for a waiting read."""
         if now >= self.check_at:
             self.check_at = now + CHANGES_S
             self._ask_again |= self._replica.commit > self._included

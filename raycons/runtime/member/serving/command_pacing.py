@@ -15,6 +15,7 @@ The estimate never changes the effect of an entry, so a wrong one costs only tim
 
 from collections import ChainMap
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 import msgspec
 from msgspec.structs import replace
@@ -68,24 +69,19 @@ _ONLY_CALLS = {Call}
 _RENEWALS = {RenewLeases, EtcdLeaseRenew}
 
 
+@dataclass(eq=False, repr=False)
 class CommandPacer:
     """Decides when a command enters the log, and with how many of its operations."""
 
-    def __init__(
-        self,
-        state: State,
-        ports: EnginePorts,
-        admit: Callable[[ClientId, Submit, float], None],
-        is_pending: Callable[[ClientId, int], bool],
-    ) -> None:
-        """`admit` passes a command on; `is_pending` is whether that request is unanswered."""
-        self._state = state
-        self._ports = ports
-        self._admit = admit
-        self._is_pending = is_pending
+    _state: State
+    _ports: EnginePorts
+    _admit: Callable[[ClientId, Submit, float], None]  # passes a command on
+    _is_pending: Callable[[ClientId, int], bool]  # whether that request is unanswered
+
+    def __post_init__(self) -> None:
         # Its session limits the answers to one client, whose watches must not block its commands.
         self.held: AnswerPacer[tuple[Submit, float]] = AnswerPacer(
-            ports, self._release, TOTAL_BYTES
+            self._ports, self._release, TOTAL_BYTES
         )
         self._held_bytes = 0
         self._last_heavy = 0, 0, -NEVER  # client, request, time

@@ -22,7 +22,6 @@ class PeerCopies:
         self._reports: dict[ReplicaId, tuple[float, CopyReport]] = {}
 
     def add(self, sender: ReplicaId, report: CopyReport, now: float) -> None:
-        """A report has arrived."""
         self._reports[sender] = now + VALID_S, report
 
     def forget(self, peer: ReplicaId) -> None:

@@ -176,9 +176,7 @@ class PendingPolls:
         return commands
 
     def revocation_refused(self, command: bytes, now: float) -> None:
-        """The leader could not accept a command of `due_revocations`, which returns it again
-        later.
-        """
+        """The leader refused a command of `due_revocations`, which returns it again later."""
         self._deaths[command] = _PendingRevocation(now + REFUSED_S, command)
         self._update_use()
 

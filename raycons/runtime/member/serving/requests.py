@@ -113,23 +113,15 @@ class PendingRequests:
         self._prepared_bytes = 0
         self._confirmed: list[tuple[Index, ReadContext]] = []  # a heap
         self.changes: list[PendingChange] = []
-        self._transfers: list[tuple[ClientId, int]] = []
+        self.transfers: list[ClientRequest] = []  # which wait for another leader
 
     def refuse(
-        self,
-        client: ClientId,
-        request: int,
-        code: RefusalCode,
-        leader: ReplicaId,
-        message: str = "",
+        self, client: ClientId, request: int, code: int, leader: ReplicaId, message: str = ""
     ) -> None:
-        """Refuse a client's request."""
         self._ports.respond(client, Refused(request, code, leader, message))
 
     def forget_client(self, client: ClientId) -> list[Read]:
-        """Remove a disconnected client's requests; returns its reads. Its commands still take
-        effect.
-        """
+        """Remove and return a disconnected client's reads. Its commands still take effect."""
         lost = [context for context, one in self.reads.items() if one.client == client]
         return [found.read for context in lost if (found := self._take_read(context)) is not None]
 
@@ -236,14 +228,6 @@ class PendingRequests:
 
     # --- changes ----------------------------------------------------------------------------------
 
-    def add_change(self, change: PendingChange) -> None:
-        """Add a change, which waits for the configuration that completes it."""
-        self.changes.append(change)
-
-    def add_transfer(self, client: ClientId, request: int) -> None:
-        """Add a transfer, which waits for another leader."""
-        self._transfers.append((client, request))
-
     def configuration_applied(self, index: Index, configuration: Configuration) -> None:
         """Answer the changes that a committed configuration completes."""
         still: list[PendingChange] = []
@@ -257,17 +241,12 @@ class PendingRequests:
 
     def transfers_ended(self, leader: ReplicaId) -> None:
         """Answer all transfers: they succeeded with the new `leader`; 0: they failed."""
-        for client, request in self._transfers:
+        for client, request in self.transfers:
             if leader:
                 self._ports.respond(client, MembershipChanged(request, 0, leader))
             else:
                 self.refuse(client, request, RefusalCode.UNAVAILABLE, 0, "the transfer timed out")
-        self._transfers = []
-
-    @property
-    def transferring(self) -> bool:
-        """Whether a client waits for a transfer."""
-        return bool(self._transfers)
+        self.transfers = []
 
     # --- loss of leadership -----------------------------------------------------------------------
 

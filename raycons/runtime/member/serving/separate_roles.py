@@ -231,7 +231,7 @@ class ReplicaService(ClientService):
 
     def _refuse_all(self, origins: Sequence[ClientRequest], code: int, text: str = "") -> None:
         for client, request in origins:
-            self._ports.respond(client, Refused(request, code, 0, text))
+            self._requests.refuse(client, request, code, 0, text)
 
 
 class Redirector:

@@ -148,7 +148,7 @@ class ClientService:
         if self.bounded.in_use or now >= self.bounded.check_at:
             self.bounded.tick(now)
         replica = self._replica
-        if self._requests.transferring and replica.role == "leader" and not replica.transferee:
+        if self._requests.transfers and replica.role == "leader" and not replica.transferee:
             self._requests.transfers_ended(0)
         for client, request in self.probes.take_due(now):
             self.answer_probe(client, request)
@@ -271,25 +271,20 @@ class ClientService:
         for client, read, answer in self._requests.take_readable(self._state.applied[0]):
             if read.level == AWAITED:
                 self.watches.add(client, read, now)
-                continue
-            if read.level == COPIED:
+            elif read.level == COPIED:
                 self._streams.begin_backup(client, read, now)
-                continue
-            if read.level == LOGGED:
+            elif read.level == LOGGED:
                 tail = self._log_tail(msgspec.msgpack.decode(read.payload, type=ReadLog))
                 self._ports.respond(client, StatusReply(read.request, _encode(tail)))
-                continue
-            if read.level == PROBED:
+            elif read.level == PROBED:
                 self.probes.confirmed((client, read.request), now)
                 self.answer_probe(client, read.request)
-                continue
-            if answer and self.read_pacer.has_room(client):
+            elif answer and self.read_pacer.has_room(client):
                 self.read_pacer.send(client, Answer(read.request, answer), now)
             else:
                 self._answer_read(client, read, 0.0, now)
 
     def answer_probe(self, client: ClientId, request: int) -> None:
-        """Reply to a client's probe."""
         self._ports.respond(client, StatusReply(request, _encode(ProbeReply(0.0))))
 
     def _answer_read(self, client: ClientId, read: Read, lag_s: float, now: float) -> None:
@@ -479,9 +474,7 @@ class ClientService:
         self._replica.read(self._requests.add_read(client, message), now)
 
     def _serves_long_polls(self) -> bool:
-        """Whether questions wait here: only at the leader, which can end the lease of a dead
-        client.
-        """
+        """Whether questions wait here: only a leader can end the lease of a dead client."""
         return bool(self._replica.role == "leader")
 
     def _change_members(self, client: ClientId, message: ChangeMembership, now: float) -> None:
@@ -497,7 +490,7 @@ class ClientService:
             self._refuse(client, message.request, refusal, str(error))
             return
         if isinstance(outcome, EntryId):
-            self._requests.add_change(
+            self._requests.changes.append(
                 PendingChange(outcome, client, message.request, planned.value, planned.finished)
             )
         else:
@@ -520,7 +513,7 @@ class ClientService:
             return
         refusal = self._replica.transfer(to, now)
         if refusal is None:
-            self._requests.add_transfer(client, request)
+            self._requests.transfers.append((client, request))
         else:
             self._refuse(client, request, refusal)
 

@@ -1,6 +1,7 @@
 """Sends snapshots of the state to the peers that the log cannot reach."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
+from dataclasses import dataclass
 from random import Random
 from typing import NamedTuple
 
@@ -51,7 +52,6 @@ class SnapshotStream:
         return self._last
 
     def close(self) -> None:
-        """Close the view."""
         self._view.close()
 
 
@@ -63,25 +63,18 @@ class Transfer(NamedTuple):
     stored_bytes: int  # the size of the state on this member's disk
 
 
+@dataclass(eq=False, repr=False)
 class SnapshotTransfers:
     """The snapshots that a replica is sending, and the sizes of those that it sent or received."""
 
-    def __init__(
-        self,
-        replica: Replica,
-        state: WriteBehindState,
-        ports: EnginePorts,
-        random: Random,
-        chunk_bytes: int,
-        state_bytes: Callable[[], int],
-    ) -> None:
-        self._replica = replica
-        self._state = state
-        self._ports = ports
-        self._random = random
-        self._chunk_bytes = chunk_bytes
-        self._state_bytes = state_bytes
-        self.retention = LogRetention(replica)
+    _replica: Replica
+    _state: WriteBehindState
+    _ports: EnginePorts
+    _random: Random
+    _chunk_bytes: int
+
+    def __post_init__(self) -> None:
+        self.retention = LogRetention(self._replica)
         self._followers_wanted: set[ReplicaId] = set()
         self._open: dict[ReplicaId, Transfer] = {}
         self.snapshots_sent = 0
@@ -134,7 +127,7 @@ class SnapshotTransfers:
                     self._random.getrandbits(62) + 1, meta, self._state.view(), self._chunk_bytes
                 )
                 window = SendWindow(self._replica.settings, self._chunk_bytes, now)
-                self._open[peer] = Transfer(stream, window, self._state_bytes())
+                self._open[peer] = Transfer(stream, window, self._state.stored_bytes())
                 self.retention.snapshot_advanced(peer, meta.last[0], 0, now)
                 self.snapshots_sent += 1
                 fields = {"to": peer, "index": meta.last[0], "term": meta.last[1]}

@@ -45,9 +45,7 @@ class StateStreams:
         self._applier = applier
         self._ports = ports
         self._status = status
-        self.snapshots = SnapshotTransfers(
-            replica, storage.state, ports, random, chunk_bytes, storage.state_bytes
-        )
+        self.snapshots = SnapshotTransfers(replica, storage.state, ports, random, chunk_bytes)
         self.digests = Digests(storage.state, machine)
         self.backups = Backups(storage.state, ports, chunk_bytes)
         self.announced = AnnouncedDigests(storage, machine)

@@ -225,7 +225,6 @@ class KernelSyncer:
             self._durable(number)
 
     def _sync_files(self, files: list[int]) -> None:
-        """Sync the files on a thread."""
         for descriptor in files:
             try:
                 sync_data(descriptor)

@@ -223,10 +223,9 @@ class RestoredRaftState(NamedTuple):
 def restore(store: Store, group: int) -> RestoredRaftState:
     """Read a Raft replica's records; raises StoreCorrupt if they are inconsistent."""
     keys = GroupKeys(group)
-    read = _RecordReader(store, group)
-    base = read.record(keys.log_base, LogBase)
-    header = read.record(keys.state, StateHeader)
-    terms = read.record(keys.terms, list[tuple[Index, Term]])
+    base = _read_record(store, group, keys.log_base, LogBase)
+    header = read_state_header(store, group)
+    terms = _read_record(store, group, keys.terms, list[tuple[Index, Term]])
     reader = StoredLog(store, keys)
     last = reader.last_index()
     last = base.index if last is None else last
@@ -248,8 +247,8 @@ def restore(store: Store, group: int) -> RestoredRaftState:
         if entry.kind == EntryKind.CONFIGURATION
     ]
     return RestoredRaftState(
-        read.record(keys.identity, ReplicaIdentity),
-        read.record(keys.hard_state, HardState),
+        read_identity(store, group),
+        _read_record(store, group, keys.hard_state, HardState),
         base,
         [start for start in terms if start[0] <= last],
         msgspec.structs.replace(header, time_us=time_us),
@@ -274,9 +273,8 @@ class RestoredPaxosState(NamedTuple):
 def restore_slots(store: Store, group: int) -> RestoredPaxosState:
     """Read a MultiPaxos replica's records; raises StoreCorrupt if they are inconsistent."""
     keys = GroupKeys(group)
-    read = _RecordReader(store, group)
-    base = read.record(keys.log_base, LogBase)
-    header = read.record(keys.state, StateHeader)
+    base = _read_record(store, group, keys.log_base, LogBase)
+    header = read_state_header(store, group)
     reader = StoredSlots(store, keys)
     if base.index > header.index:
         raise StoreCorrupt(
@@ -288,8 +286,8 @@ def restore_slots(store: Store, group: int) -> RestoredPaxosState:
         time_us = max(base.time_us, reader.last_time_us(header.index, header.term))
         header = msgspec.structs.replace(header, time_us=time_us)
     return RestoredPaxosState(
-        read.record(keys.identity, ReplicaIdentity),
-        read.record(keys.hard_state, HardState),
+        read_identity(store, group),
+        _read_record(store, group, keys.hard_state, HardState),
         base,
         header,
         reader,
@@ -299,26 +297,20 @@ def restore_slots(store: Store, group: int) -> RestoredPaxosState:
 
 def read_identity(store: Store, group: int) -> ReplicaIdentity:
     """The replica that owns the store; raises StoreCorrupt if the record is missing."""
-    return _RecordReader(store, group).record(GroupKeys(group).identity, ReplicaIdentity)
+    return _read_record(store, group, GroupKeys(group).identity, ReplicaIdentity)
 
 
 def read_state_header(store: Store, group: int) -> StateHeader:
     """The header of the applied state; raises StoreCorrupt if it is missing."""
-    return _RecordReader(store, group).record(GroupKeys(group).state, StateHeader)
+    return _read_record(store, group, GroupKeys(group).state, StateHeader)
 
 
-class _RecordReader:
-    """Reads META records, and checks that they exist and are intact."""
-
-    def __init__(self, store: Store, group: int) -> None:
-        self._store = store
-        self._group = group
-
-    def record[T](self, key: bytes, type: type[T]) -> T:
-        value = self._store.get(Space.META, key)
-        if value is None:
-            raise StoreCorrupt(f"the store lacks record {key!r} of group {self._group}")
-        try:
-            return msgspec.msgpack.decode(value, type=type)
-        except msgspec.MsgspecError as error:
-            raise StoreCorrupt(f"record {key!r} is damaged: {error}") from error
+def _read_record[T](store: Store, group: int, key: bytes, type: type[T]) -> T:
+    """A record in META; raises StoreCorrupt unless it exists and is intact."""
+    value = store.get(Space.META, key)
+    if value is None:
+        raise StoreCorrupt(f"the store lacks record {key!r} of group {group}")
+    try:
+        return msgspec.msgpack.decode(value, type=type)
+    except msgspec.MsgspecError as error:
+        raise StoreCorrupt(f"record {key!r} is damaged: {error}") from error

@@ -77,10 +77,9 @@ class PeerTable:
         The caller should then request a sync, but need not wait for it.
         """
         known = self._records.get(greeting.id)
+        address = None if known is None else known.address
         if greeting.address is not None:
-            address: tuple[str, int] | None = (greeting.address[0], greeting.address[1])
-        else:
-            address = known.address if known is not None else None
+            address = greeting.address[0], greeting.address[1]
         record = PeerRecord(greeting.nonce, greeting.incarnation, greeting.opening, address)
         if record == known:
             return False
@@ -94,12 +93,7 @@ class PeerTable:
             known = self._records.get(id) or PeerRecord(0, 0, 0, None)
             if known.address != (address.host, address.port):
                 news = True
-                self._save(
-                    id,
-                    PeerRecord(
-                        known.nonce, known.incarnation, known.opening, (address.host, address.port)
-                    ),
-                )
+                self._save(id, msgspec.structs.replace(known, address=(address.host, address.port)))
         return news
 
     @property

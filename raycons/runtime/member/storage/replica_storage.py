@@ -25,7 +25,7 @@ from raycons.consensus.contract import (
 from raycons.consensus.quorum import Index
 from raycons.runtime.member.storage.layout import GroupKeys, LogBase, ReplicaIdentity, StateHeader
 from raycons.runtime.member.storage.log_size import LogSize, LogTruncation, NeededLog
-from raycons.runtime.member.storage.regions import SPACES, delete_other_generations
+from raycons.runtime.member.storage.regions import delete_other_generations
 from raycons.runtime.member.storage.state import CHUNK_BYTES, CHUNK_OPERATIONS, WriteBehindState
 from raycons.runtime.member.storage.state_view import SnapshotInstaller
 from raycons.runtime.store.contract import Batch, DeletionHint, Space, Store
@@ -65,9 +65,7 @@ class ReplicaStorage:
         self._group = group
         self._keys = GroupKeys(group)
         self.identity = identity
-        delete_other_generations(
-            store, group, header.generation
-        )  # removes a partial snapshot after a crash
+        delete_other_generations(store, group, header.generation)  # a crash may have left one
         # Writing a chunk delays a replica by some milliseconds. Different chunk sizes on each
         # replica make it unlikely that two are delayed at once, so a quorum stays available.
         sixths = 6 + identity.id % 3
@@ -111,10 +109,6 @@ class ReplicaStorage:
     def log_bytes(self) -> int:
         """The approximate size of the log."""
         return self._size.bytes
-
-    def state_bytes(self) -> int:
-        """The approximate size of the state in the store."""
-        return self._store.size_bytes(SPACES)
 
     def set_disk_pressure(self, *, scarce: bool) -> None:
         """Keep a shorter log while the disk is nearly full."""
@@ -210,9 +204,7 @@ class ReplicaStorage:
         return SnapshotMeta(self.state.applied, self.state.time_us, configuration, index, upcoming)
 
     def stage(self, effect: StageChunk, pause: Callable[[], None] = lambda: None) -> None:
-        """Write a piece of a snapshot to the next generation; `pause` as in
-        `SnapshotInstaller.add`.
-        """
+        """Write a piece of a snapshot to the next generation; see `SnapshotInstaller.add`."""
         if effect.sequence == 0:
             generation = self.state.generation + 1
             self.staging = effect.snapshot, SnapshotInstaller(self._store, self._group, generation)

@@ -18,25 +18,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
-from raycons.runtime.member.storage.regions import (
-    PREFIX_BYTES,
-    SPACES,
-    delete_other_generations,
-    state_prefix,
-)
-from raycons.runtime.member.storage.state_view import SnapshotInstaller, StateDigest, StateView
+from raycons.runtime.member.storage.regions import PREFIX_BYTES, SPACES, state_prefix
+from raycons.runtime.member.storage.state_view import StateView
 from raycons.runtime.state_machines.contract import Table
 from raycons.runtime.store.contract import DELETE, PUT, Batch, DeletionHint, Operation, Space, Store
 from raycons.util.buggify import buggify
-
-__all__ = [
-    "SnapshotInstaller",
-    "StateDigest",
-    "StateView",
-    "WriteBehindState",
-    "delete_other_generations",
-    "state_prefix",
-]
 
 _ABSENT: Final = b"\0raycons: no such key in this dict"  # compared by identity
 _RECORD_OVERHEAD_BYTES = 150  # the memory of a pair in a dict, without its bytes
@@ -132,9 +118,10 @@ class WriteBehindState:
         """
         self.generation = generation
         self._prefix = state_prefix(self._group, generation)
-        self._applied = self._in_store = applied
+        # Index and term of the last applied entry, and of the last one in the store.
+        self.applied = self.applied_in_store = applied
         # A state machine may write before the next entry, and that chunk's header needs the time.
-        self._time_us = time_us
+        self.time_us = time_us
         self._open = _Chunk()
         self._current, self._history = self._open.tables
         self._open_bytes = 0
@@ -237,26 +224,11 @@ class WriteBehindState:
     @buggify("smallest-chunk")
     def end_entry(self, index: int, term: int, time_us: int = 0) -> None:
         """Mark the end of the changes of entry `index`, with its term and replicated time."""
-        self._applied, self._time_us = (index, term), time_us
+        self.applied, self.time_us = (index, term), time_us
         # Retracted keys only take memory, because the store never gets them.
         operations = len(self._current) + len(self._history) - len(self._open.retracted) * 3 // 4
         if operations >= self._chunk_operations or self._open_bytes >= self._chunk_bytes:
             self._seal()
-
-    @property
-    def applied(self) -> tuple[int, int]:
-        """Index and term of the last applied entry."""
-        return self._applied
-
-    @property
-    def time_us(self) -> int:
-        """The replicated time of the last applied entry."""
-        return self._time_us
-
-    @property
-    def applied_in_store(self) -> tuple[int, int]:
-        """Index and term of the last entry in the store; the log keeps all later ones."""
-        return self._in_store
 
     def stored_bytes(self) -> int:
         """About what the state takes in the store, which is compressed and frees space late."""
@@ -264,7 +236,7 @@ class WriteBehindState:
 
     def pending_chunks(self) -> int:
         """The number of `flush_chunk` calls until the store has everything."""
-        return len(self._sealed) + (self._sealed_to() != self._applied or len(self._open) > 0)
+        return len(self._sealed) + (self._sealed_to() != self.applied or len(self._open) > 0)
 
     @property
     def full_chunks(self) -> int:
@@ -305,8 +277,8 @@ class WriteBehindState:
         batch.put(Space.META, self._header_key, make_header(chunk.index, chunk.term, chunk.time_us))
         self._store.write(batch)
         self._sealed.popleft()
-        self._in_store = (chunk.index, chunk.term)
-        return self._in_store
+        self.applied_in_store = (chunk.index, chunk.term)
+        return self.applied_in_store
 
     def view(self, *, fatal: bool = True) -> StateView:
         """A consistent view of the applied state, which must be in the store completely."""
@@ -342,13 +314,13 @@ class WriteBehindState:
 
     def _sealed_to(self) -> tuple[int, int]:
         if not self._sealed:
-            return self._in_store
+            return self.applied_in_store
         return self._sealed[-1].index, self._sealed[-1].term
 
     def _seal(self) -> None:
         chunk = self._open
         chunk.drop_retracted()
-        (chunk.index, chunk.term), chunk.time_us = self._applied, self._time_us
+        (chunk.index, chunk.term), chunk.time_us = self.applied, self.time_us
         self._sealed.append(chunk)
         self._open = _Chunk()
         self._current, self._history = self._open.tables

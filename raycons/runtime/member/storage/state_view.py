@@ -44,7 +44,6 @@ class StateView:
                 yield table, key[PREFIX_BYTES:], value
 
     def close(self) -> None:
-        """Close the view."""
         self._view.close()
 
 

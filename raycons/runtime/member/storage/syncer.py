@@ -46,11 +46,9 @@ class Syncer(Protocol):
 class Syncable(Protocol):
     """The part of a `Store` that a syncer's thread calls."""
 
-    def sync(self) -> None:
-        pass
+    def sync(self) -> None: ...
 
-    def sync_deferred(self) -> None:
-        pass
+    def sync_deferred(self) -> None: ...
 
 
 class ThreadSyncer:

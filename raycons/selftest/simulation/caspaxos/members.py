@@ -14,8 +14,12 @@ from raycons.consensus.paxos.caspaxos.transition import Change
 from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.processes.member_process import GROUP
 from raycons.lab.simulation.world import Violation
-from raycons.runtime.member.caspaxos.engine import RegisterEngine, bootstrap
-from raycons.runtime.member.caspaxos.register_storage import KnownConfiguration, RegisterStorage
+from raycons.runtime.member.caspaxos.engine import RegisterEngine
+from raycons.runtime.member.caspaxos.register_storage import (
+    KnownConfiguration,
+    RegisterStorage,
+    bootstrap,
+)
 from raycons.selftest.simulation.caspaxos.chains import Proposal
 from raycons.selftest.simulation.caspaxos.invariants import RegisterInvariants
 from raycons.selftest.simulation.checks.request_ids import RequestIdChecker
