@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from raycons.config import KIB, MIB
 from raycons.runtime.state_machines.contract import VERSION, Command, Table
 from raycons.runtime.state_machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.runtime.state_machines.kv.commands import (
@@ -22,7 +23,6 @@ from raycons.runtime.state_machines.kv.coordination import ApplyDeferred, Deferr
 from raycons.runtime.state_machines.kv.formats import AnyOperation, AnyResults, Replies
 from raycons.runtime.state_machines.kv.keys import BULK, SIZES, after_prefix
 from raycons.runtime.state_machines.kv.mvcc.compaction import FAR_TOO_LARGE, GRACE_US
-from raycons.runtime.state_machines.kv.settings import KIB, MIB
 
 from .dict_state import DictState, live_rows
 from .test_kv_model import operations

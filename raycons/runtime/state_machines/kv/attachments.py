@@ -64,11 +64,7 @@ class Attachments:
 
     def preserved(self, key: bytes) -> Attachment | None:
         """The attachment of `key`, if it remains when the value of the key changes."""
-        attachment = (
-            self._state.get(_CURRENT, _ATTACHMENT + key)
-            if self.any and self.outlast_changes
-            else None
-        )
+        attachment = self._find(key) if self.outlast_changes else None
         if attachment is None:
             return None
         lease, ends_us = _unpack(attachment)
@@ -85,18 +81,16 @@ class Attachments:
 
     def lease_name(self, key: bytes) -> int:
         """The name of the lease of `key`, or else its id; 0: the key has no lease."""
-        attachment = self._state.get(_CURRENT, _ATTACHMENT + key) if self.any else None
+        attachment = self._find(key)
         return 0 if attachment is None else _name(attachment)
-
-    def lease(self, key: bytes) -> int:
-        """The lease of `key`; 0: it has none."""
-        attachment = self._state.get(_CURRENT, _ATTACHMENT + key)
-        return 0 if attachment is None else int(_unpack(attachment)[0])
 
     def lease_and_expiry(self, key: bytes) -> tuple[int, int]:
         """The lease of `key`, and the time at which it expires; 0: it has none."""
-        attachment = self._state.get(_CURRENT, _ATTACHMENT + key) if self.any else None
+        attachment = self._find(key)
         return (0, 0) if attachment is None else _unpack(attachment)
+
+    def _find(self, key: bytes) -> bytes | None:
+        return self._state.get(_CURRENT, _ATTACHMENT + key) if self.any else None
 
     def keys_of_lease(self, lease: int, key: bytes = b"", end: bytes = b"") -> Iterator[bytes]:
         """The keys of the lease from `key` to before `end`, in order."""

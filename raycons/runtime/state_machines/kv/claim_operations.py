@@ -1,12 +1,13 @@
 """The operations that make and end claims (`claims`) under leases (`leases`)."""
 
+from dataclasses import dataclass
 from itertools import islice
 from typing import cast
 
 from msgspec.structs import replace
 
 from raycons.runtime.state_machines.kv.claim_records import Sharing, StoredClaim
-from raycons.runtime.state_machines.kv.claims import ClaimId
+from raycons.runtime.state_machines.kv.claims import ClaimId, ClaimTable
 from raycons.runtime.state_machines.kv.commands import Failed, FailureCode
 from raycons.runtime.state_machines.kv.coordination import (
     CancelTake,
@@ -55,21 +56,15 @@ AnyClaim = Claim | Take | TakeAnother | ResumeClaim
 _LAST_NUMBER = 2**63  # of a `TakeMany`, so that the numbers after it can be stored
 
 
+@dataclass(eq=False)
 class ClaimOperations:
     """Makes and ends the claims of a group."""
 
-    def __init__(
-        self,
-        versions: MvccStore,
-        leases: LeaseTable,
-        queues: QueueTable,
-        settings: KeyValueSettings,
-    ) -> None:
-        self._versions = versions
-        self._leases = leases
-        self._claims = leases.claims
-        self._queues = queues
-        self._settings = settings
+    _versions: MvccStore
+    _leases: LeaseTable
+    _claims: ClaimTable
+    _queues: QueueTable
+    _settings: KeyValueSettings
 
     # --- making -----------------------------------------------------------------------------------
 
@@ -99,9 +94,7 @@ class ClaimOperations:
 
     def _is_free(self, asked: Claim | Take, time_us: int) -> bool:
         if isinstance(asked, Take):
-            self._claims.grant_new_items(
-                asked.name, time_us
-            )  # expired items may have held up others
+            self._claims.grant_new_items(asked.name, time_us)  # expired ones may have been first
             if self._claims.is_fourth and self._claims.is_awaited(asked.name):
                 return False
             return self._queues.first_free(asked.name, time_us) is not None
@@ -307,23 +300,16 @@ class ClaimOperations:
 
     def list_claims(self, asked: ListClaims) -> ClaimsListed:
         """The claims on names with a prefix."""
-        of_living = (
-            (lease, held)
+        living = (
+            (held, self._leases[lease].owner)
             for (lease, _), held in self._claims.with_prefix(asked.prefix)
             if lease in self._leases
         )
-        claims = (
-            ClaimRow(
-                held.name,
-                held.units,
-                held.capacity,
-                held.token,
-                held.since_us,
-                self._leases[lease].owner,
-            )
-            for lease, held in islice(of_living, asked.limit or None)
+        rows = (
+            ClaimRow(held.name, held.units, held.capacity, held.token, held.since_us, owner)
+            for held, owner in islice(living, asked.limit or None)
         )
-        return ClaimsListed(self._leases.time_us, tuple(claims))
+        return ClaimsListed(self._leases.time_us, tuple(rows))
 
     def validate_held(self, ids: tuple[ClaimId, ...]) -> Failed | None:
         """The reason to refuse a write that depends on these claims, or None."""

@@ -16,6 +16,7 @@ Rules of this file
 import struct
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from heapq import nsmallest
 
 import msgspec
@@ -34,16 +35,14 @@ _AFTER_CLAIMS = b"\x08"
 _KEY = struct.Struct(">cQQ")
 
 
+@dataclass(slots=True)
 class _ClaimQueue:
     """The claims on one name."""
 
-    __slots__ = ("capacity", "granted", "taken", "waiting")
-
-    def __init__(self, capacity: int) -> None:
-        self.capacity = capacity
-        self.taken = 0
-        self.granted: dict[ClaimId, StoredClaim] = {}
-        self.waiting: OrderedDict[ClaimId, StoredClaim] = OrderedDict()
+    capacity: int
+    taken: int = 0
+    granted: dict[ClaimId, StoredClaim] = field(default_factory=dict)
+    waiting: OrderedDict[ClaimId, StoredClaim] = field(default_factory=OrderedDict)
 
 
 class ClaimTable:
@@ -162,10 +161,6 @@ class ClaimTable:
                 self._expired_claims.invalidate(held)
         records = {_KEY.pack(_CLAIM, *id): held.encode() for id, held in made.items()}
         self._state.put_all(_CURRENT, records)
-
-    def find_granted(self, ids: Iterable[ClaimId], token: int) -> list[ClaimId]:
-        """The one of these claims that was granted under `token`, if any."""
-        return [id for id in ids if self._claims[id].token == token]
 
     def set_max_deliveries(self, id: ClaimId, most_deliveries: int) -> None:
         """Change after how many returns the item of a claim is dead-lettered; 0: never."""

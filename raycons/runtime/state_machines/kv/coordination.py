@@ -8,13 +8,7 @@ items to one claim.
 """
 
 from raycons.runtime.state_machines.contract import Wire
-from raycons.runtime.state_machines.kv.commands import (
-    Append,
-    CompareAndSwap,
-    Delete,
-    Put,
-    Txn,
-)
+from raycons.runtime.state_machines.kv.commands import Append, CompareAndSwap, Delete, Put, Txn
 
 # --- operations -----------------------------------------------------------------------------------
 

@@ -8,10 +8,9 @@ import msgspec
 
 from raycons.runtime.state_machines.contract import VERSION, Command
 from raycons.runtime.state_machines.kv.commands import Failed, Txn
-from raycons.runtime.state_machines.kv.coordination import DeferredWrite, FencedWrite
 from raycons.runtime.state_machines.kv.formats import OPERATIONS, AnyOperations
 from raycons.runtime.state_machines.kv.settings import KeyValueSettings
-from raycons.runtime.state_machines.kv.transactions import validate_txn
+from raycons.runtime.state_machines.kv.transactions import inner_txn, validate_txn
 from raycons.util.nesting import on_large_stack
 
 # The maximum number of operations, or queries, in one answer. Part of the log's format.
@@ -40,7 +39,8 @@ class CommandDecoder:
             except MALFORMED:
                 return False
             return True
-        txn = _long_txn(self._ahead[1])
+        _, operations = self._ahead
+        txn = inner_txn(operations[0]) if len(operations) == 1 else None
         if txn is None or self._checked is not None:
             return False
         self._checked = txn, validate_txn(self._settings, txn)
@@ -68,11 +68,3 @@ class CommandDecoder:
             return decoder.decode(command.data)[:MAX_PER_STEP]
         except RecursionError:  # the session table has checked the depth, so the stack is small
             return on_large_stack(decoder.decode, command.data)[:MAX_PER_STEP]
-
-
-def _long_txn(operations: AnyOperations) -> Txn | None:
-    """The transaction of a command that has nothing else."""
-    operation = operations[0] if len(operations) == 1 else None
-    while isinstance(operation, DeferredWrite | FencedWrite):
-        operation = operation.operation
-    return operation if isinstance(operation, Txn) else None

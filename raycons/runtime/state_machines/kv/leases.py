@@ -18,8 +18,9 @@ from itertools import islice
 
 import msgspec
 
+from raycons.config import MIB
 from raycons.runtime.state_machines.contract import Client, State, Table
-from raycons.runtime.state_machines.kv.attachments import NEVER_US, Attachments
+from raycons.runtime.state_machines.kv.attachments import NEVER_US
 from raycons.runtime.state_machines.kv.claims import ClaimId, ClaimTable
 from raycons.runtime.state_machines.kv.commands import (
     Compare,
@@ -46,7 +47,7 @@ from raycons.runtime.state_machines.kv.mvcc.versions import AT_ONCE_BYTES, MvccS
 from raycons.runtime.state_machines.kv.owners import LeaseOwners
 from raycons.runtime.state_machines.kv.queues.attempts import OVERDUE
 from raycons.runtime.state_machines.kv.queues.table import QueueTable
-from raycons.runtime.state_machines.kv.settings import MIB, KeyValueSettings, invalid_failure
+from raycons.runtime.state_machines.kv.settings import KeyValueSettings, invalid_failure
 
 _CURRENT = Table.CURRENT
 _LEASE = b"\x06"
@@ -90,7 +91,7 @@ class LeaseTable:
         self, versions: MvccStore, state: State, queues: QueueTable, settings: KeyValueSettings
     ) -> None:
         self._versions = versions
-        self._attachments: Attachments = versions.attachments
+        self.attachments = versions.attachments
         self.expiry_clock = queues.expiry_clock
         self._state = state
         self._settings = settings
@@ -190,11 +191,9 @@ class LeaseTable:
         """The reason to refuse the attachment of a key, or None."""
         if asked.ttl_us < 0 or bool(asked.ttl_us) == bool(asked.lease):
             return invalid_failure("a key is attached to a lease, or has a time to live above 0")
-        return (
-            lease_ended_failure(asked.lease)
-            if asked.lease and asked.lease not in self._leases
-            else None
-        )
+        if asked.lease and asked.lease not in self._leases:
+            return lease_ended_failure(asked.lease)
+        return None
 
     def check_alive(self, asked: WaitForLeaseEnd) -> LeasesRenewed:
         """Whether the lease has ended; this does not renew it."""
@@ -270,7 +269,7 @@ class LeaseTable:
         return (ExpireDue(),)
 
     def _expired_keys(self, time_us: int) -> list[bytes]:
-        return self._attachments.expired_keys(self.expiry_clock.read_us(time_us), _MAX_KEYS_EXPIRED)
+        return self.attachments.expired_keys(self.expiry_clock.read_us(time_us), _MAX_KEYS_EXPIRED)
 
     def _expired_leases(self, time_us: int) -> Iterator[tuple[RevokeLease, int]]:
         """The end of each lease of an `ExpireDue`, with an estimate of the bytes that it reads."""
@@ -278,7 +277,7 @@ class LeaseTable:
         keys_left = self._settings.short_lease
         for id in over[:MAX_EXPIRED]:
             size_bytes = 0
-            for key in islice(self._attachments.keys_of_lease(id), keys_left):
+            for key in islice(self.attachments.keys_of_lease(id), keys_left):
                 keys_left -= 1
                 size_bytes += len(self._versions.record(key) or b"")
                 if size_bytes > AT_ONCE_BYTES:
@@ -295,12 +294,12 @@ class LeaseTable:
 
     def next_key_expiry_us(self) -> int:
         """The earliest replicated time after which a key's time to live has ended."""
-        return self.expiry_clock.replicated_us(self._attachments.next_expiry_us())
+        return self.expiry_clock.replicated_us(self.attachments.next_expiry_us())
 
     @property
     def any_expires(self) -> bool:
         """Whether there is a lease, or a key with a time to live."""
-        return bool(self._leases) or self._attachments.next_expiry_us() < NEVER_US
+        return bool(self._leases) or self.attachments.next_expiry_us() < NEVER_US
 
     def _end(self, id: int, time_us: int) -> None:
         del self._leases[id]
@@ -319,7 +318,7 @@ class LeaseTable:
     def _delete_keys(self, lease: int) -> None:
         """Delete the keys of a lease at one revision; if they are many, their records later."""
         versions = self._versions
-        bound = self._attachments.keys_of_lease(lease)
+        bound = self.attachments.keys_of_lease(lease)
         if not self._defers or versions.deferred_puts.any:
             self._delete([*bound])
             return
@@ -372,7 +371,9 @@ class LeaseTable:
         if former in self._leases:
             self._end(former, time_us)
         if former in self.claims.abandoned:
-            self.end_with_lease(self.claims.find_granted(self._claims_of(former), token), time_us)
+            ids = ((former, number) for number in self._claimed[former])
+            granted = [id for id in ids if (held := self.claims.get(id)) and held.token == token]
+            self.end_with_lease(granted, time_us)
 
     def end_with_lease(self, ids: list[ClaimId], time_us: int) -> None:
         """End claims whose lease has ended."""
@@ -387,9 +388,6 @@ class LeaseTable:
             if not numbers:
                 del self._claimed[lease]
                 self.claims.abandoned.discard(lease)
-
-    def _claims_of(self, lease: int) -> Iterator[ClaimId]:
-        return ((lease, number) for number in self._claimed[lease])
 
     # --- both -------------------------------------------------------------------------------------
 

@@ -5,6 +5,7 @@ there is news. Ranges are answered elsewhere (`ranges`).
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import msgspec
 from msgspec.structs import replace
@@ -53,47 +54,34 @@ from raycons.runtime.state_machines.kv.queues.messages import (
 from raycons.runtime.state_machines.kv.queues.producers import ProducerOperations
 from raycons.runtime.state_machines.kv.queues.schedules import ScheduleTable
 from raycons.runtime.state_machines.kv.settings import KeyValueSettings, invalid_failure
-from raycons.runtime.state_machines.kv.stats.messages import (
-    GetTtls,
-    ListHolders,
-    ListLimits,
-    ListQueues,
-)
 from raycons.runtime.state_machines.kv.stats.statistics import Statistics
 from raycons.runtime.state_machines.kv.waiters import Waiters, ends_wait
 from raycons.util.nesting import bounded_decoder
 
+_encode = msgspec.msgpack.Encoder().encode
+_decode = bounded_decoder(msgspec.msgpack.Decoder(tuple[Question, ...]))
 
+
+@dataclass(eq=False)
 class LongPolls:
     """The questions at one replica; this state is not replicated."""
 
-    def __init__(
-        self,
-        versions: MvccStore,
-        views: EtcdReads,
-        leases: LeaseTable,
-        claiming: ClaimOperations,
-        producers: ProducerOperations,
-        schedule_table: ScheduleTable,
-        statistics: Statistics,
-        settings: KeyValueSettings,
-    ) -> None:
-        self._versions = versions
-        self._views = views
-        self._producers = producers
-        self._schedule_table = schedule_table
-        self._statistics = statistics
-        self._leases = leases
-        self._claiming = claiming
-        self._settings = settings
+    _versions: MvccStore
+    _views: EtcdReads
+    _leases: LeaseTable
+    _claiming: ClaimOperations
+    _producers: ProducerOperations
+    _schedule_table: ScheduleTable
+    _statistics: Statistics
+    _settings: KeyValueSettings
+
+    def __post_init__(self) -> None:
         self._waiting = Waiters()
         self._delayed: dict[Ticket, int] = {}  # the oldest revision when each question arrived
-        self._pinned = PinnedChanges(versions)
+        self._pinned = PinnedChanges(self._versions)
         self._compacted = 0  # when the last command ended
         # A question that was withdrawn at this revision, and had no answer until then.
         self._quiet: Question | None = None
-        self._encode = msgspec.msgpack.Encoder().encode
-        self._decode = bounded_decoder(msgspec.msgpack.Decoder(tuple[Question, ...]))
 
     def load(self) -> None:
         """Wake all questions, because the state was replaced."""
@@ -111,12 +99,12 @@ class LongPolls:
             waiting.wake_keys([key for _, key, _ in recent.after(before)])
             for key, end in recent.deferred_ranges_after(before):
                 waiting.wake_range(key, end)
-            waiting.wake_deletions(deletions.finished)
-            waiting.wake_claims(leases.claims.moved)
-            waiting.wake_leases(leases.ended)
-            waiting.wake_items(settled)
+            waiting.wake(GetDeletedCount, deletions.finished)
+            waiting.wake(GetClaimState, leases.claims.moved)
+            waiting.wake(WaitForLeaseEnd, leases.ended)
+            waiting.wake(GetItemState, settled)
             if rescheduled:
-                waiting.wake_schedules()
+                waiting.wake(ListSchedules, [None])  # each is about all schedules
             if self._versions.compacted != self._compacted:
                 waiting.wake_followers()  # they can no longer ask for what followed their revision
         self._compacted = self._versions.compacted
@@ -133,9 +121,9 @@ class LongPolls:
         If the replies exceed the size limit, the last questions have none: send them again.
         """
         try:
-            questions = self._decode(data)
+            questions = _decode(data)
         except msgspec.DecodeError:
-            return self._encode((invalid_failure(f"these bytes are no ranges: {error}"),))
+            return _encode((invalid_failure(f"these bytes are no ranges: {error}"),))
         replies: list[Reply] = []
         room_bytes = self._settings.max_queries_bytes
         for asked in questions:
@@ -144,7 +132,7 @@ class LongPolls:
             reply = self._reply(asked, room_bytes)
             replies.append(reply)
             room_bytes -= _values_bytes(reply)
-        return self._encode(replies)
+        return _encode(replies)
 
     def _reply(self, asked: Question, room_bytes: int) -> Reply:
         match asked:
@@ -171,10 +159,10 @@ class LongPolls:
                 return self._producers.item_status(asked)
             case ListSchedules():
                 return self._schedule_table.listing(asked.only)
-            case ListQueues() | ListHolders() | ListLimits() | GetTtls():
-                return self._statistics.reply(asked)
             case GetDeletedCount():
                 return self._deleted_count(asked)
+            case _:
+                return self._statistics.reply(asked)
 
     def _changes(
         self, asked: GetChanges, room_bytes: int, oldest: int | None = None
@@ -205,9 +193,9 @@ class LongPolls:
         is_hurried = ticket in self._waiting.hurried
         self._waiting.remove(ticket)
         try:
-            (asked,) = self._decode(data)
+            (asked,) = _decode(data)
         except msgspec.DecodeError, ValueError:
-            return self._encode((invalid_failure("these bytes are no question"),))
+            return _encode((invalid_failure("these bytes are no question"),))
         if isinstance(asked, RequestProgress):
             self._waiting.wake_poller(asked.poller)
         since = asked
@@ -223,7 +211,7 @@ class LongPolls:
         else:
             reply = self._reply(since, room_bytes)
         if is_hurried or ends_wait(reply, asked):
-            return self._encode((reply,))
+            return _encode((reply,))
         self._waiting.add(ticket, asked)
         return None
 
@@ -253,7 +241,7 @@ class LongPolls:
         if asked.lease in self._leases.owners:  # it has already moved to another connection
             return None
         end = self._leases.revocation_command(asked.lease)
-        return None if end is None else (asked.grace_us, self._encode((end,)))
+        return None if end is None else (asked.grace_us, _encode((end,)))
 
     def woken_tickets(self) -> Sequence[Ticket]:
         return self._waiting.take_woken()

@@ -86,10 +86,7 @@ from raycons.runtime.state_machines.kv.queues.table import QueueTable
 from raycons.runtime.state_machines.kv.rate_limits.messages import RateLimitOperation
 from raycons.runtime.state_machines.kv.rate_limits.table import RateLimitTable
 from raycons.runtime.state_machines.kv.records import HEADER_BYTES, unpack_numbers
-from raycons.runtime.state_machines.kv.settings import (
-    KeyValueSettings,
-    invalid_failure,
-)
+from raycons.runtime.state_machines.kv.settings import KeyValueSettings, invalid_failure
 from raycons.runtime.state_machines.kv.stats.statistics import Statistics
 from raycons.runtime.state_machines.kv.transactions import apply_txn
 from raycons.runtime.state_machines.kv.writes import WriteOperations
@@ -120,43 +117,28 @@ class KeyValueMachine:
         settings: KeyValueSettings | None = None,
         may_delete: Callable[[int], bool] = lambda _: True,
     ) -> None:
-        self._settings = settings or KeyValueSettings()
+        self._settings = settings = settings or KeyValueSettings()
         self._state = state
         self._may_delete = may_delete
-        self._versions = MvccStore(state, self._settings.recent_bytes, self._settings.bucket_bytes)
-        self._compaction = Compaction(self._versions, state, self._settings)
+        self._versions = versions = MvccStore(state, settings.recent_bytes, settings.bucket_bytes)
+        self._compaction = Compaction(versions, state, settings)
         self._expiry_clock = ExpiryClock(state)
         self._resumed_us: int | None = None  # the end of a stop, while `is_resuming`
-        self._queues = QueueTable(state, self._expiry_clock)
-        self._leases = LeaseTable(self._versions, state, self._queues, self._settings)
-        self._producers = ProducerOperations(self._queues, self._leases.claims, self._settings)
-        self._claiming = ClaimOperations(self._versions, self._leases, self._queues, self._settings)
-        self._writes = WriteOperations(self._versions, self._leases, self._claiming, self._settings)
-        self._schedule_table = ScheduleTable(state, self._producers)
+        self._queues = queues = QueueTable(state, self._expiry_clock)
+        self._leases = leases = LeaseTable(versions, state, queues, settings)
+        self._producers = producers = ProducerOperations(queues, leases.claims, settings)
+        self._claiming = claims = ClaimOperations(versions, leases, leases.claims, queues, settings)
+        self._writes = WriteOperations(versions, leases, claims, settings)
+        self._schedule_table = schedules = ScheduleTable(state, producers)
         self._queue_operations = QueueOperations(
-            self._versions,
-            self._producers,
-            self._claiming,
-            self._schedule_table,
-            self._apply_operation,
+            versions, producers, claims, schedules, self._apply_operation
         )
-        self._rate_limits = RateLimitTable(state, self._settings)
-        self._views = EtcdReads(self._versions, state, self._settings)
-        self._etcd = EtcdOperations(
-            self._versions, self._views, self._leases, self._compaction, self._settings
-        )
-        self._statistics = Statistics(
-            self._queues, self._leases, self._rate_limits, self._versions.attachments
-        )
+        self._rate_limits = RateLimitTable(state, settings)
+        self._views = views = EtcdReads(versions, state, settings)
+        self._etcd = EtcdOperations(versions, views, leases, self._compaction, settings)
+        self._statistics = Statistics(queues, leases, self._rate_limits)
         self._questions = LongPolls(
-            self._versions,
-            self._views,
-            self._leases,
-            self._claiming,
-            self._producers,
-            self._schedule_table,
-            self._statistics,
-            self._settings,
+            versions, views, leases, claims, producers, schedules, self._statistics, settings
         )
         self._checkpoints = TimeCheckpoints()
         self._encoder = msgspec.msgpack.Encoder()
@@ -236,10 +218,8 @@ class KeyValueMachine:
 
     def _are_valid_puts(self, operations: AnyOperations) -> TypeGuard[tuple[Put, ...]]:
         """Whether all operations are valid puts."""
-        max_key_bytes, max_value_bytes = (
-            self._settings.max_key_bytes,
-            self._settings.max_value_bytes,
-        )
+        max_key_bytes = self._settings.max_key_bytes
+        max_value_bytes = self._settings.max_value_bytes
         for operation in operations:
             if (
                 type(operation) is not Put
@@ -285,11 +265,10 @@ class KeyValueMachine:
                     append(RangeDone(revision, (pair,), 1, False))
                     continue
             read_before = undo.read_bytes
-            result = (
-                self._views.read_range(asked)
-                if isinstance(asked, EtcdRange)
-                else self._range(asked)
-            )
+            if isinstance(asked, EtcdRange):
+                result: AnyResult = self._views.read_range(asked)
+            else:
+                result = self._range(asked)
             append(result)
             room_bytes -= undo.read_bytes - read_before
             room_bytes -= pairs_bytes(result)
@@ -446,11 +425,9 @@ class KeyValueMachine:
             case PutAttached():
                 return self._writes.attach(operation, time_us)
             case DeferredWrite(inner):
-                versions, limits = self._versions, self._settings
-                versions.deletes_at_once, versions.puts_at_once = (
-                    limits.short_range,
-                    limits.short_txn,
-                )
+                versions = self._versions
+                versions.deletes_at_once = self._settings.short_range
+                versions.puts_at_once = self._settings.short_txn
                 result = self._apply_operation(inner, id, time_us)
                 versions.deletes_at_once = versions.puts_at_once = 0
                 return result
@@ -493,6 +470,4 @@ class KeyValueMachine:
 
     def _range(self, asked: Range) -> RangeDone | Failed:
         refused = validate_range(self._versions, asked)
-        if refused is not None:
-            return refused
-        return read_range(self._versions, self._settings, asked, self._versions.revision)
+        return refused or read_range(self._versions, self._settings, asked, self._versions.revision)

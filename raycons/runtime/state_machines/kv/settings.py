@@ -2,11 +2,9 @@
 
 import msgspec
 
+from raycons.config import KIB, MIB
 from raycons.runtime.state_machines.kv.commands import Append, Failed, FailureCode
 from raycons.runtime.state_machines.kv.coordination import Increment
-
-KIB = 1024
-MIB = 1024 * 1024
 
 _MAX_DIGITS = 18  # of a counter, so that it fits 64 bits. Part of the log's format
 

@@ -7,10 +7,11 @@ refused if its single-key reads exceed the size of an answer; ranges are truncat
 size.
 """
 
+import operator
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import groupby, pairwise, repeat
-from typing import TypeGuard
+from typing import Any, TypeGuard
 
 from raycons.runtime.state_machines.kv.attachments import Attachment
 from raycons.runtime.state_machines.kv.commands import (
@@ -31,6 +32,8 @@ from raycons.runtime.state_machines.kv.commands import (
     Txn,
     TxnDone,
 )
+from raycons.runtime.state_machines.kv.coordination import DeferredWrite, FencedWrite
+from raycons.runtime.state_machines.kv.mvcc.history_details import in_span
 from raycons.runtime.state_machines.kv.mvcc.ranges import (
     PAIR_OVERHEAD_BYTES,
     pairs_bytes,
@@ -48,6 +51,20 @@ from raycons.runtime.state_machines.kv.settings import (
 )
 
 _RESULT_BYTES = 32  # the size of an operation's result in an answer, without pairs
+
+RELATIONS: dict[Relation, Callable[[Any, Any], bool]] = {
+    Relation.EQUAL: operator.eq,
+    Relation.NOT_EQUAL: operator.ne,
+    Relation.LESS: operator.lt,
+    Relation.GREATER: operator.gt,
+}
+
+
+def inner_txn(operation: object) -> Txn | None:
+    """The transaction that an operation is, or that it fences or defers."""
+    while isinstance(operation, DeferredWrite | FencedWrite):
+        operation = operation.operation
+    return operation if isinstance(operation, Txn) else None
 
 
 def validate_txn(settings: KeyValueSettings, txn: Txn) -> Failed | None:
@@ -202,7 +219,7 @@ def _validate_writes(settings: KeyValueSettings, branch: Sequence[Step]) -> Fail
     keys.sort()
     for delete in deletes:
         nearest = bisect_left(keys, delete.key)
-        if nearest < len(keys) and _covers(delete, keys[nearest]):
+        if nearest < len(keys) and in_span((delete.key, delete.end), keys[nearest]):
             return invalid_failure(
                 f"the transaction both sets and deletes the key {keys[nearest][:64]!r}"
             )
@@ -221,42 +238,15 @@ def _are_valid_puts(settings: KeyValueSettings, puts: Sequence[Put]) -> bool:
     )
 
 
-def _covers(delete: Delete, key: bytes) -> bool:
-    """Whether the deletion includes `key`, which is not before its start."""
-    if delete.end is None:
-        return key == delete.key
-    return not delete.end or key < delete.end
-
-
 def _compare_holds(versions: MvccStore, compare: Compare) -> bool:
     record = versions.record(compare.key)  # `get` would copy the value
-    mod, create, version = (0, 0, 0) if record is None else unpack_numbers(record)
     actual: int | bytes | None
-    match compare.target:
-        case Target.VALUE:
-            actual = None if record is None else record[HEADER_BYTES:]
-        case Target.VERSION:
-            actual = version
-        case Target.CREATE_REVISION:
-            actual = create
-        case Target.MOD_REVISION:
-            actual = mod
-    operand = compare.operand
-    match compare.relation:
-        case Relation.EQUAL:
-            return actual == operand
-        case Relation.NOT_EQUAL:
-            return actual != operand
-        case Relation.LESS:
-            return _less(actual, operand)
-        case Relation.GREATER:
-            return _less(operand, actual)
-
-
-def _less(left: int | bytes | None, right: int | bytes | None) -> bool:
-    """Compare two numbers or two values; an absent value is neither less nor greater."""
-    if isinstance(left, int) and isinstance(right, int):
-        return left < right
-    if isinstance(left, bytes) and isinstance(right, bytes):
-        return left < right
-    return False
+    if compare.target is Target.VALUE:
+        actual = None if record is None else record[HEADER_BYTES:]
+    else:
+        mod, create, version = (0, 0, 0) if record is None else unpack_numbers(record)
+        actual = (version, create, mod)[compare.target - Target.VERSION]
+    # An absent value is neither less nor greater than anything.
+    has_order = actual is not None and type(actual) is type(compare.operand)
+    is_defined = has_order or compare.relation in (Relation.EQUAL, Relation.NOT_EQUAL)
+    return is_defined and RELATIONS[compare.relation](actual, compare.operand)

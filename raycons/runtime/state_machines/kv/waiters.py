@@ -4,45 +4,35 @@ A question waits under a ticket. Each command marks the tickets whose questions 
 answered. To find them takes one look-up for each changed key, not a loop over all tickets.
 """
 
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Hashable, Iterable
+from typing import Any
 
 from raycons.runtime.state_machines.contract import Ticket
-from raycons.runtime.state_machines.kv.claims import ClaimId
 from raycons.runtime.state_machines.kv.commands import Failed, FailureCode
 from raycons.runtime.state_machines.kv.coordination import (
     ChangesDone,
-    ChangesPart,
-    ClaimsListed,
     ClaimState,
-    DeadLetters,
     DeletedCount,
     GetChanges,
     GetClaimState,
     GetDeletedCount,
     LeasesRenewed,
-    QueueLengths,
     WaitForLeaseEnd,
 )
-from raycons.runtime.state_machines.kv.etcd.messages import GetEvents, ProgressRequested
+from raycons.runtime.state_machines.kv.etcd.messages import GetEvents
 from raycons.runtime.state_machines.kv.formats import Question, Reply
 from raycons.runtime.state_machines.kv.keys import after_prefix
 from raycons.runtime.state_machines.kv.mvcc.recent import overlaps_watch
 from raycons.runtime.state_machines.kv.queues.messages import (
     GetItemState,
-    ItemsListed,
     ItemState,
     ItemStatus,
     ListSchedules,
     SchedulesListed,
 )
-from raycons.runtime.state_machines.kv.stats.messages import (
-    HoldersListed,
-    LimitsListed,
-    QueuesListed,
-    Ttls,
-)
 
-_Span = tuple[bytes, bytes]
+_Index = dict[Any, dict[Ticket, None]]  # the tickets of each subject, in order
 
 
 class Waiters:
@@ -54,18 +44,13 @@ class Waiters:
         self.quiet_until = 0
         self.taken: dict[Ticket, int] = {}  # by `take_woken`, each with its own `quiet_until`
         self.hurried: set[Ticket] = set()  # woken ones that get an answer also without news
-        self._pollers: dict[int, dict[Ticket, None]] = {}
         self._questions: dict[Ticket, Question] = {}
-        self._keys: dict[bytes, dict[Ticket, None]] = {}
-        self._prefixes: dict[bytes, dict[Ticket, None]] = {}
-        self._lengths: dict[int, int] = {}  # length of prefixes -> number of prefixes
-        # ranges that are neither a key nor a prefix
-        self._spans: dict[_Span, dict[Ticket, None]] = {}
-        self._claims: dict[ClaimId, dict[Ticket, None]] = {}
-        self._leases: dict[int, dict[Ticket, None]] = {}
-        self._deletions: dict[int, dict[Ticket, None]] = {}
-        self._items: dict[int, dict[Ticket, None]] = {}  # by item id
-        self._schedules: dict[Ticket, None] = {}
+        self._pollers: _Index = {}
+        self._keys: _Index = {}
+        self._prefixes: _Index = {}
+        self._lengths: _Index = {}  # of these prefixes
+        self._spans: _Index = {}  # ranges that are neither a key nor a prefix
+        self._others: defaultdict[type, _Index] = defaultdict(dict)  # by the type of question
 
     def __len__(self) -> int:
         return len(self._questions)
@@ -73,28 +58,28 @@ class Waiters:
     def add(self, ticket: Ticket, question: Question) -> None:
         """Add a question that has no answer yet."""
         self._questions[ticket] = question
+        for index, subject in self._subjects(question):
+            index.setdefault(subject, {})[ticket] = None
+
+    def _subjects(self, question: Question) -> list[tuple[_Index, Hashable]]:
+        """The indexes that list a question, each with its subject there."""
+        found: list[tuple[_Index, Hashable]] = []
         if isinstance(question, GetEvents):
-            self._pollers.setdefault(question.poller, {})[ticket] = None
+            found.append((self._pollers, question.poller))
         match question:
-            case WaitForLeaseEnd(lease):
-                self._leases.setdefault(lease, {})[ticket] = None
-            case GetDeletedCount(deletion):
-                self._deletions.setdefault(deletion, {})[ticket] = None
-            case GetItemState(_, item_id):
-                self._items.setdefault(item_id, {})[ticket] = None
+            case WaitForLeaseEnd(id) | GetDeletedCount(id) | GetItemState(_, id):
+                found.append((self._others[type(question)], id))
             case ListSchedules():
-                self._schedules[ticket] = None
+                found.append((self._others[ListSchedules], None))
             case GetClaimState(lease, number):
-                self._claims.setdefault((lease, number), {})[ticket] = None
+                found.append((self._others[GetClaimState], (lease, number)))
             case GetChanges(key, None):
-                self._keys.setdefault(key, {})[ticket] = None
+                found.append((self._keys, key))
             case GetChanges(key, end) if end == after_prefix(key):
-                if key not in self._prefixes:
-                    self._prefixes[key] = {}
-                    self._lengths[len(key)] = self._lengths.get(len(key), 0) + 1
-                self._prefixes[key][ticket] = None
+                found += (self._prefixes, key), (self._lengths, len(key))
             case GetChanges(key, end):
-                self._spans.setdefault((key, end or b""), {})[ticket] = None
+                found.append((self._spans, (key, end)))
+        return found
 
     def get(self, ticket: Ticket) -> Question | None:
         """The question that waits under the ticket."""
@@ -104,30 +89,12 @@ class Waiters:
         """Remove a question that was answered, or whose answer is no longer needed."""
         self.woken.pop(ticket, None)
         self.taken.pop(ticket, None)
-        question = self._questions.pop(ticket, None)
-        if isinstance(question, GetEvents):
-            self.hurried.discard(ticket)
-            _remove_ticket(self._pollers, question.poller, ticket)
-        match question:
-            case WaitForLeaseEnd(lease):
-                _remove_ticket(self._leases, lease, ticket)
-            case GetDeletedCount(deletion):
-                _remove_ticket(self._deletions, deletion, ticket)
-            case GetItemState(_, item_id):
-                _remove_ticket(self._items, item_id, ticket)
-            case ListSchedules():
-                del self._schedules[ticket]
-            case GetClaimState(lease, number):
-                _remove_ticket(self._claims, (lease, number), ticket)
-            case GetChanges(key, None):
-                _remove_ticket(self._keys, key, ticket)
-            case GetChanges(key, end) if end == after_prefix(key):
-                if _remove_ticket(self._prefixes, key, ticket):
-                    self._lengths[len(key)] -= 1
-                    if not self._lengths[len(key)]:
-                        del self._lengths[len(key)]
-            case GetChanges(key, end):
-                _remove_ticket(self._spans, (key, end or b""), ticket)
+        self.hurried.discard(ticket)
+        if (question := self._questions.pop(ticket, None)) is not None:
+            for index, subject in self._subjects(question):
+                del index[subject][ticket]
+                if not index[subject]:
+                    del index[subject]
 
     def take_woken(self) -> list[Ticket]:
         """The woken tickets, each only once until its question is asked again."""
@@ -163,12 +130,8 @@ class Waiters:
 
     def wake_keys(self, keys: Iterable[bytes]) -> None:
         """Wake the questions about these keys, which a command changed."""
-        woken, watched, prefixes, spans = (
-            self.woken,
-            self._keys,
-            self._prefixes,
-            self._spans.items(),
-        )
+        woken, watched, prefixes = self.woken, self._keys, self._prefixes
+        spans = self._spans.items()
         for key in keys:
             if key in watched:
                 woken.update(watched[key])
@@ -185,42 +148,11 @@ class Waiters:
             if isinstance(question, GetChanges) and overlaps_watch(question, key, end):
                 self.woken[ticket] = None
 
-    def wake_deletions(self, deletions: Iterable[int]) -> None:
-        """Wake the questions about these range deletions, whose keys are all counted."""
-        for deletion in deletions:
-            self.woken.update(self._deletions.get(deletion, ()))
-
-    def wake_claims(self, claims: Iterable[ClaimId]) -> None:
-        """Wake the questions about these claims, which were granted or ended."""
-        if self._claims:
-            for claim in claims:
-                self.woken.update(self._claims.get(claim, ()))
-
-    def wake_items(self, item_ids: Iterable[int]) -> None:
-        """Wake the questions about these items, which have left their queues or were
-        dead-lettered.
-        """
-        if self._items:
-            for item_id in item_ids:
-                self.woken.update(self._items.get(item_id, ()))
-
-    def wake_schedules(self) -> None:
-        """Wake the questions about schedules, of which one was set or deleted."""
-        self.woken.update(self._schedules)
-
-    def wake_leases(self, leases: Iterable[int]) -> None:
-        """Wake the questions about these leases, which ended."""
-        for lease in leases:
-            self.woken.update(self._leases.get(lease, ()))
-
-
-def _remove_ticket(waiting: dict, subject: object, ticket: Ticket) -> bool:  # type: ignore[type-arg]
-    """Remove a ticket; returns whether it was the last one of its subject."""
-    tickets = waiting[subject]
-    del tickets[ticket]
-    if not tickets:
-        del waiting[subject]
-    return not tickets
+    def wake(self, kind: type[Question], subjects: Iterable[Hashable]) -> None:
+        """Wake the questions of this type about these deletions, claims, leases or items."""
+        if index := self._others.get(kind):
+            for subject in subjects:
+                self.woken.update(index.get(subject, ()))
 
 
 def ends_wait(reply: Reply, asked: Question) -> bool:
@@ -234,15 +166,9 @@ def ends_wait(reply: Reply, asked: Question) -> bool:
     match reply:
         case ChangesDone(_, changes, _):
             return bool(changes) or (isinstance(asked, GetChanges) and bool(asked.place))
-        case ChangesPart():
-            return True
         case ClaimState(token, waits):
             known = asked.token if isinstance(asked, GetClaimState) else 0
             return not waits and (not token or token != known)
-        case ProgressRequested() | ClaimsListed() | QueueLengths() | DeadLetters() | ItemsListed():
-            return True
-        case QueuesListed() | HoldersListed() | LimitsListed() | Ttls():
-            return True
         case ItemStatus(stage):
             waits = isinstance(asked, GetItemState) and asked.waits
             return not waits or stage not in (ItemState.FREE, ItemState.DELAYED, ItemState.TAKEN)
@@ -255,3 +181,5 @@ def ends_wait(reply: Reply, asked: Question) -> bool:
             return finished
         case Failed(reason):
             return reason is not FailureCode.FUTURE_REVISION
+        case _:  # a listing, or a part of a longer answer
+            return True

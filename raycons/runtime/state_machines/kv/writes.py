@@ -1,5 +1,7 @@
 """The operations that set or delete keys outside of a transaction, each at its own revision."""
 
+from dataclasses import dataclass
+
 from raycons.runtime.state_machines.kv.claim_operations import ClaimOperations
 from raycons.runtime.state_machines.kv.commands import (
     Append,
@@ -31,21 +33,14 @@ from raycons.runtime.state_machines.kv.settings import (
 )
 
 
+@dataclass(eq=False)
 class WriteOperations:
     """Checks and carries out such operations."""
 
-    def __init__(
-        self,
-        versions: MvccStore,
-        leases: LeaseTable,
-        claiming: ClaimOperations,
-        settings: KeyValueSettings,
-    ) -> None:
-        self._versions = versions
-        self._leases = leases
-        self._deadline_us = leases.expiry_clock.deadline_us
-        self._claiming = claiming
-        self._settings = settings
+    _versions: MvccStore
+    _leases: LeaseTable
+    _claiming: ClaimOperations
+    _settings: KeyValueSettings
 
     def put(self, key: bytes, value: bytes) -> PutDone | Failed:
         """Set a key."""
@@ -76,25 +71,26 @@ class WriteOperations:
         attachments, key = self._versions.attachments, asked.operation.key
         failed = isinstance(done, Failed) or (isinstance(done, SwapDone) and not done.succeeded)
         if not failed and attachments.preserved(key) is None:
-            attachments.attach(key, ends_us=self._deadline_us(time_us, asked.ttl_us))
+            ends_us = self._leases.expiry_clock.deadline_us(time_us, asked.ttl_us)
+            attachments.attach(key, ends_us=ends_us)
         return done
 
     def change(
         self, asked: Increment | Append | CompareAndSwap
     ) -> Incremented | PutDone | SwapDone | Failed:
         """Give a key a value that depends on its present one."""
-        match asked:
-            case Increment():
-                return self._add(asked)
-            case Append():
-                return self._append(asked)
-            case CompareAndSwap():
-                return self.swap(asked)
-
-    def _append(self, asked: Append) -> PutDone | Failed:
+        if isinstance(asked, CompareAndSwap):
+            return self.swap(asked)
         pair = self._versions.get(asked.key)
-        longer = appended_value(self._settings, asked, None if pair is None else pair.value)
-        return longer if isinstance(longer, Failed) else self._replace(asked.key, pair, longer)
+        held = None if pair is None else pair.value
+        if isinstance(asked, Append):
+            longer = appended_value(self._settings, asked, held)
+            return longer if isinstance(longer, Failed) else self._replace(asked.key, pair, longer)
+        total = incremented_value(asked, held)
+        if isinstance(total, Failed):
+            return total
+        done = self._replace(asked.key, pair, b"%d" % total)
+        return done if isinstance(done, Failed) else Incremented(done.revision, total)
 
     def attach(self, asked: PutAttached, time_us: int) -> PutDone | Failed:
         """Set a key that is deleted with a lease, or after a time."""
@@ -104,17 +100,9 @@ class WriteOperations:
         key = asked.put.key
         done = self.put(key, asked.put.value)
         if isinstance(done, PutDone):
-            ends_us = self._deadline_us(time_us, asked.ttl_us) if asked.ttl_us else 0
+            ends_us = asked.ttl_us and self._leases.expiry_clock.deadline_us(time_us, asked.ttl_us)
             self._versions.attachments.attach(key, lease=asked.lease, ends_us=ends_us)
         return done
-
-    def _add(self, asked: Increment) -> Incremented | Failed:
-        pair = self._versions.get(asked.key)
-        total = incremented_value(asked, None if pair is None else pair.value)
-        if isinstance(total, Failed):
-            return total
-        done = self._replace(asked.key, pair, b"%d" % total)
-        return done if isinstance(done, Failed) else Incremented(done.revision, total)
 
     def delete(self, asked: Delete) -> DeleteDone | DeleteDeferred | Failed:
         """Delete a key, or a range."""

@@ -19,14 +19,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from raycons.runtime.state_machines.contract import (
-    Client,
-    Command,
-    Machine,
-    Notify,
-    State,
-    Ticket,
-)
+from raycons.runtime.state_machines.contract import Client, Command, Machine, Notify, State, Ticket
 from raycons.runtime.state_machines.sessions.commands import (
     EXECUTED_TAG,
     SHARED_FORMAT,

@@ -1,7 +1,7 @@
 """Carries out the operations for clients of etcd."""
 
+from dataclasses import dataclass, field
 from itertools import islice
-from typing import assert_never
 
 from raycons.runtime.state_machines.kv.commands import Compact, Failed, FailureCode
 from raycons.runtime.state_machines.kv.coordination import GrantLease, RenewLeases, RevokeLease
@@ -23,7 +23,11 @@ from raycons.runtime.state_machines.kv.etcd.messages import (
 from raycons.runtime.state_machines.kv.etcd.transactions import EtcdTransaction
 from raycons.runtime.state_machines.kv.etcd.views import EtcdReads
 from raycons.runtime.state_machines.kv.leases import LeaseTable
-from raycons.runtime.state_machines.kv.mvcc.compaction import Compaction
+from raycons.runtime.state_machines.kv.mvcc.compaction import (
+    Compaction,
+    future_compaction_failure,
+    repeated_compaction_failure,
+)
 from raycons.runtime.state_machines.kv.mvcc.ranges import PAIR_OVERHEAD_BYTES
 from raycons.runtime.state_machines.kv.mvcc.versions import MvccStore
 from raycons.runtime.state_machines.kv.settings import KeyValueSettings, invalid_failure
@@ -32,23 +36,16 @@ _MAX_TTL_US = 2**62  # so that the end of a lease fits 64 bits
 _MAX_RENEWED = 1000  # leases in one command of a new leader
 
 
+@dataclass(eq=False)
 class EtcdOperations:
     """The operations of `messages`, on the same keys and leases as all others."""
 
-    def __init__(
-        self,
-        versions: MvccStore,
-        views: EtcdReads,
-        leases: LeaseTable,
-        compaction: Compaction,
-        settings: KeyValueSettings,
-    ) -> None:
-        self._versions = versions
-        self._views = views
-        self._leases = leases
-        self._compaction = compaction
-        self._settings = settings
-        self._unrenewed: dict[int, int] = {}  # each lease's renewals when the leader changed
+    _versions: MvccStore
+    _views: EtcdReads
+    _leases: LeaseTable
+    _compaction: Compaction
+    _settings: KeyValueSettings
+    _unrenewed: dict[int, int] = field(default_factory=dict)  # renewals when the leader changed
 
     def leader_changed(self) -> None:
         """Let `renewal` restart the time of every named lease, as a new leader of etcd does.
@@ -65,9 +62,8 @@ class EtcdOperations:
             for id, renewals in self._unrenewed.items()
             if id in leases and leases[id].renewals == renewals
         }
-        return (
-            RenewLeases(tuple(islice(self._unrenewed, _MAX_RENEWED))) if self._unrenewed else None
-        )
+        first = tuple(islice(self._unrenewed, _MAX_RENEWED))
+        return RenewLeases(first) if first else None
 
     def apply(self, asked: EtcdOperation, id: int, time_us: int) -> EtcdResult | Failed:
         """Carry out one operation; `id` is never used twice."""
@@ -94,8 +90,6 @@ class EtcdOperations:
             case InitRevision():
                 versions.revision = versions.revision or 1
                 return RevisionResult(versions.revision)
-            case _:
-                assert_never(asked)
 
     def _grant(self, asked: EtcdLeaseGrant, id: int, time_us: int) -> EtcdLeaseResult | Failed:
         if not asked.name or not -(2**63) <= asked.name < 2**63 or asked.ttl_us > _MAX_TTL_US:
@@ -140,11 +134,9 @@ class EtcdOperations:
     def _compact(self, revision: int) -> RevisionResult | Failed:
         now, oldest = self._versions.revision, self._views.oldest_revision
         if revision > now:
-            text = f"cannot compact revision {revision}; the newest is {now}"
-            return Failed(FailureCode.FUTURE_REVISION, now, text)
+            return future_compaction_failure(revision, now)
         if revision < 0 or (oldest and revision <= oldest):
-            text = f"revisions below {oldest} are compacted already"
-            return Failed(FailureCode.COMPACTED, oldest, text)
+            return repeated_compaction_failure(oldest)
         self._views.raise_floor(revision)
         if revision - 1 > self._versions.compacted:
             self._compaction.compact(Compact(revision - 1))

@@ -9,11 +9,9 @@ Rules of this file
   follows. Otherwise the transaction is refused.
 """
 
-import operator
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -23,7 +21,6 @@ from raycons.runtime.state_machines.kv.commands import (
     Failed,
     FailureCode,
     RangePart,
-    Relation,
 )
 from raycons.runtime.state_machines.kv.etcd.messages import (
     HIDDEN,
@@ -58,6 +55,7 @@ from raycons.runtime.state_machines.kv.settings import (
     validate_pair,
     validate_span,
 )
+from raycons.runtime.state_machines.kv.transactions import RELATIONS
 
 # Limit the work of one transaction. Part of the log's format.
 MAX_STEPS = 4096
@@ -66,13 +64,6 @@ MAX_READ = 10_000  # keys in ranges that cannot be postponed
 _WORTH_READING = 1000  # keys in ranges that can
 _WORTH_BYTES = 512 * 1024
 _STEP_BYTES = 64  # of a result in the answer, without its pairs
-
-_RELATIONS: dict[Relation, Callable[[Any, Any], bool]] = {
-    Relation.EQUAL: operator.eq,
-    Relation.NOT_EQUAL: operator.ne,
-    Relation.LESS: operator.lt,
-    Relation.GREATER: operator.gt,
-}
 
 _Plain = EtcdPut | EtcdDelete | EtcdRange
 
@@ -103,9 +94,8 @@ class EtcdTransaction:
         try:
             self._choose_branch(asked, 1)
             writes = [step for step in self._steps if not isinstance(step, EtcdRange)]
-            for step in sorted(
-                self._steps, key=lambda step: isinstance(step, EtcdRange)
-            ):  # as etcd
+            reads = [step for step in self._steps if isinstance(step, EtcdRange)]
+            for step in (*writes, *reads):  # in the order in which etcd checks them
                 self._check(step)
             _check_overlaps(writes)
             movable = self._deferrable(writes)
@@ -142,7 +132,7 @@ class EtcdTransaction:
             raise _RefusedError(
                 invalid_failure("a value is compared with bytes, the rest with numbers")
             )
-        related = _RELATIONS[condition.relation]
+        related = RELATIONS[condition.relation]
         found = False
         for key, record in self._compared_records(condition):
             found = True

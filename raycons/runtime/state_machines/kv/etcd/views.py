@@ -1,18 +1,15 @@
 """Ranges and changes as clients of etcd see them: with leases, and in the order of steps."""
 
 from bisect import bisect_left, bisect_right
+from dataclasses import dataclass
 from functools import cache
 from itertools import chain
 
+from msgspec.structs import astuple
+
 from raycons.runtime.state_machines.contract import State, Table
-from raycons.runtime.state_machines.kv.commands import (
-    Failed,
-    FailureCode,
-    KeyValue,
-    RangeDone,
-    RangePart,
-)
-from raycons.runtime.state_machines.kv.coordination import ChangesDone, ChangesPart
+from raycons.runtime.state_machines.kv.commands import Failed, KeyValue, RangeDone, RangePart
+from raycons.runtime.state_machines.kv.coordination import Change, ChangesDone, ChangesPart
 from raycons.runtime.state_machines.kv.etcd.messages import (
     EtcdEvent,
     EtcdKeyValue,
@@ -24,7 +21,11 @@ from raycons.runtime.state_machines.kv.etcd.messages import (
 )
 from raycons.runtime.state_machines.kv.keys import FLOOR, PAIR
 from raycons.runtime.state_machines.kv.mvcc.history_details import Span
-from raycons.runtime.state_machines.kv.mvcc.ranges import read_range, validate_range
+from raycons.runtime.state_machines.kv.mvcc.ranges import (
+    read_range,
+    validate_range,
+    validate_readable,
+)
 from raycons.runtime.state_machines.kv.mvcc.versions import MvccStore
 from raycons.runtime.state_machines.kv.records import (
     HEADER_BYTES,
@@ -35,6 +36,7 @@ from raycons.runtime.state_machines.kv.records import (
 from raycons.runtime.state_machines.kv.settings import KeyValueSettings
 
 
+@dataclass(eq=False)
 class EtcdReads:
     """Reads for clients of etcd.
 
@@ -42,11 +44,10 @@ class EtcdReads:
     revision more than their ranges may read. So `EtcdCompact` compacts one less, and sets a floor.
     """
 
-    def __init__(self, versions: MvccStore, state: State, settings: KeyValueSettings) -> None:
-        self._versions = versions
-        self._state = state
-        self._settings = settings
-        self._floor = 0
+    _versions: MvccStore
+    _state: State
+    _settings: KeyValueSettings
+    _floor: int = 0
 
     def load(self) -> None:
         """Read the floor from the state."""
@@ -65,10 +66,8 @@ class EtcdReads:
 
     def validate(self, asked: EtcdRange) -> Failed | None:
         """The reason to refuse the range, or None."""
-        if 0 < asked.revision < self.oldest_revision:
-            text = f"revision {asked.revision} is compacted; the oldest is {self.oldest_revision}"
-            return Failed(FailureCode.COMPACTED, self.oldest_revision, text)
-        return validate_range(self._versions, asked)
+        refused = validate_readable(asked.revision, self.oldest_revision)
+        return refused or validate_range(self._versions, asked)
 
     def read_range(self, asked: EtcdRange) -> EtcdRangeResult | EtcdRangePart | Failed:
         """Answer a query."""
@@ -120,20 +119,13 @@ class EtcdReads:
         details = self._versions.details
         leased = details.any or self._versions.attachments.any
         order = cache(lambda revision: _StepOrder(details.order(revision)))
-        events = tuple(
-            [
-                EtcdEvent(
-                    each.key,
-                    each.value,
-                    each.revision,
-                    each.create_revision,
-                    each.version,
-                    self._lease(each.key, each.revision) if leased and each.version else 0,
-                    order(each.revision).step_index(each.key) if details.any else 0,
-                )
-                for each in found.changes
-            ]
-        )
+
+        def event(it: Change) -> EtcdEvent:
+            lease = self._lease(it.key, it.revision) if leased and it.version else 0
+            place = order(it.revision).step_index(it.key) if details.any else 0
+            return EtcdEvent(*astuple(it), lease, place)
+
+        events = tuple(map(event, found.changes))
         if isinstance(found, ChangesPart):
             return EventsPart(found.up_to, events, found.place)
         return EventsDone(found.revision, events, found.more)

@@ -19,6 +19,7 @@ from raycons.runtime.state_machines.kv.coordination import (
 )
 from raycons.runtime.state_machines.kv.mvcc import history
 from raycons.runtime.state_machines.kv.mvcc.pinned import Pin
+from raycons.runtime.state_machines.kv.mvcc.ranges import future_failure
 from raycons.runtime.state_machines.kv.mvcc.recent import Event, in_watch_range
 from raycons.runtime.state_machines.kv.mvcc.versions import MvccStore
 from raycons.runtime.state_machines.kv.records import HEADER_BYTES, unpack_numbers
@@ -38,8 +39,7 @@ def validate_changes(asked: GetChanges, revision: int, compacted: int) -> Failed
         message = f"changes up to revision {compacted} are compacted: read the present state first"
         return Failed(FailureCode.COMPACTED, compacted, message)
     if asked.after > revision:
-        message = f"revision {asked.after} has not happened yet; the newest is {revision}"
-        return Failed(FailureCode.FUTURE_REVISION, revision, message)
+        return future_failure(asked.after, revision)
     return None
 
 
@@ -54,15 +54,14 @@ def read_changes(
     if complete or (asked.parts and asked.after >= recent.complete_after):
         events = [event for event in recent.after(asked.after) if in_watch_range(event[1], asked)]
         known = _reply_from(asked, events, revision, room_bytes)
-        # Otherwise only the deletions of long ranges are missing.
-        return (
-            known
-            if complete
-            else ChangesPart(known.revision, known.changes, history.RANGE_DELETIONS)
-        )
+        if complete:
+            return known
+        # Only the deletions of long ranges are missing.
+        return ChangesPart(known.revision, known.changes, history.RANGE_DELETIONS)
     if asked.parts:
         return _part(versions, asked, history.WHOLE, revision, work)
-    return _reply_from(asked, history.read_all(versions, asked), revision, room_bytes)
+    events, _ = history.read_part(versions, asked, history.WHOLE, revision, work=2**62)
+    return _reply_from(asked, events, revision, room_bytes)
 
 
 def read_pinned(pin: Pin, asked: GetChanges, room_bytes: int) -> ChangesDone | None:

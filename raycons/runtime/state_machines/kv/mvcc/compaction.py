@@ -15,6 +15,7 @@ from math import inf
 
 import msgspec
 
+from raycons.config import MIB
 from raycons.runtime.state_machines.contract import Live, State, Table
 from raycons.runtime.state_machines.kv.commands import (
     Compact,
@@ -34,7 +35,7 @@ from raycons.runtime.state_machines.kv.mvcc.undo import (
 )
 from raycons.runtime.state_machines.kv.mvcc.versions import MvccStore
 from raycons.runtime.state_machines.kv.records import REVISION_BYTES, pack_revision, unpack_revision
-from raycons.runtime.state_machines.kv.settings import MIB, KeyValueSettings, invalid_failure
+from raycons.runtime.state_machines.kv.settings import KeyValueSettings, invalid_failure
 
 # Limits the work of one entry, regardless of the client's request. Part of the log's format.
 _MAX_SWEEP_RECORDS = 4096
@@ -56,6 +57,17 @@ class _SweepProgress(msgspec.Struct, frozen=True, array_like=True):
     swept: int = 0  # the last compaction whose dead records are all deleted
     cursor: bytes = PAGE  # where the first remaining page may be
     noted: bytes = b""  # the cursor in the history details
+
+
+def future_compaction_failure(revision: int, newest: int) -> Failed:
+    """The answer to the compaction of a revision that has not happened."""
+    message = f"cannot compact revision {revision}; the newest is {newest}"
+    return Failed(FailureCode.FUTURE_REVISION, newest, message)
+
+
+def repeated_compaction_failure(oldest: int) -> Failed:
+    """The answer to a compaction that would remove nothing."""
+    return Failed(FailureCode.COMPACTED, oldest, f"revisions below {oldest} are compacted already")
 
 
 class Compaction:
@@ -81,17 +93,9 @@ class Compaction:
         if command.revision < 0:
             return invalid_failure("the revision of a compaction is 0 or more")
         if command.revision > versions.revision:
-            return Failed(
-                FailureCode.FUTURE_REVISION,
-                versions.revision,
-                f"cannot compact revision {command.revision}; the newest is {versions.revision}",
-            )
+            return future_compaction_failure(command.revision, versions.revision)
         if command.revision <= versions.compacted:
-            return Failed(
-                FailureCode.COMPACTED,
-                versions.compacted,
-                f"revisions below {versions.compacted} are compacted already",
-            )
+            return repeated_compaction_failure(versions.compacted)
         versions.compacted = command.revision
         return CompactDone(versions.revision, versions.compacted)
 

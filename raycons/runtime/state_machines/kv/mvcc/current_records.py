@@ -87,15 +87,20 @@ class CurrentRecords:
         if self.deletions.any:
             rows = self._not_deleted(key, end, revision, reverse)
         else:
-            start, stop = current_bounds(key, end)
-            stored = self.state.scan(_CURRENT, start, stop, reverse=reverse)
-            rows = ((stored_key[len(PAIR) :], record) for stored_key, record in stored)
+            rows = self._stored_between(key, end, reverse)
         if self.deferred_puts.any and (not revision or revision >= self.deferred_puts.revision):
             return self._with_deferred(rows, key, end, revision, reverse)
         if self.orphans.any:
             hides = self.orphans.hides
             return ((each, None if hides(each, revision) else record) for each, record in rows)
         return rows
+
+    def _stored_between(
+        self, key: bytes, end: bytes, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """The stored records from `key` to before `end`, even those that are out of date."""
+        rows = self.state.scan(_CURRENT, *current_bounds(key, end), reverse=reverse)
+        return ((stored_key[len(PAIR) :], record) for stored_key, record in rows)
 
     def _with_deferred(
         self, rows: Iterator[Examined], key: bytes, end: bytes, revision: int, reverse: bool
@@ -124,9 +129,7 @@ class CurrentRecords:
                 if record is not None:
                     yield first, record
             else:
-                start, stop = current_bounds(first, last)
-                for stored_key, record in self.state.scan(_CURRENT, start, stop, reverse=reverse):
-                    yield stored_key[len(PAIR) :], record
+                yield from self._stored_between(first, last, reverse)
             if hidden:
                 yield hidden, None  # so that a reader can stop after any number of intervals
 
@@ -155,8 +158,7 @@ class CurrentRecords:
         self, key: bytes, last: bytes, revision: int
     ) -> Iterator[tuple[int, bytes, bytes]]:
         for first, until, at in self.deletions.after((key, last), revision):
-            rows = self.state.scan(_CURRENT, *current_bounds(first, until))
-            stored = ((stored_key[len(PAIR) :], record) for stored_key, record in rows)
+            stored = self._stored_between(first, until)
             deferred = self._hidden_deferred(first, until, at)
             for each, record in heapq.merge(stored, deferred, key=itemgetter(0)):
                 yield at, each, record

@@ -11,6 +11,7 @@ first part is found, perhaps in two parts. Each part is in order, and the client
 """
 
 from collections.abc import Iterator
+from itertools import pairwise
 
 from raycons.errors import StoreCorrupt
 from raycons.runtime.state_machines.contract import Table
@@ -68,12 +69,6 @@ def read_part(
 def _cost(event: Event) -> int:
     _, _, record = event
     return _DELETED_WORK if record is None else 2 + len(record) // _WORK_BYTES
-
-
-def read_all(versions: MvccStore, asked: GetChanges) -> list[Event]:
-    """All changes after `asked.after`, in order, for clients that do not ask for parts."""
-    events, _ = read_part(versions, asked, WHOLE, versions.revision, work=2**62)
-    return events
 
 
 def _in_order(events: dict[tuple[int, bytes], Event]) -> list[Event]:
@@ -162,10 +157,4 @@ _STAGES = {
     RANGE_DELETIONS: _scan_hidden,
     _ERASED: _scan_deleted,
 }
-_NEXT = {
-    WHOLE: _OVERWRITTEN,
-    _OVERWRITTEN: _REPLACED,
-    _REPLACED: RANGE_DELETIONS,
-    RANGE_DELETIONS: _ERASED,
-    _ERASED: b"",
-}
+_NEXT = dict(pairwise([*_STAGES, b""]))

@@ -57,7 +57,7 @@ class OrphanedKeys:
 
     def deleted_at(self, key: bytes) -> int:
         """The revision at which a present record of `key` is deleted; 0: it is not."""
-        return self._revisions.get(self._attachments.lease(key), 0)
+        return self._revisions.get(self._attachments.lease_and_expiry(key)[0], 0)
 
     def after(self, key: bytes, end: bytes, revision: int) -> Iterator[tuple[int, bytes]]:
         """The keys in a range that were deleted after `revision`, in order, with their revision."""

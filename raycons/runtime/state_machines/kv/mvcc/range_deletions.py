@@ -13,6 +13,7 @@ Rules of this file
 - The number of deleted keys is known when the last interval of a range deletion is gone.
 """
 
+from collections import Counter
 from collections.abc import Iterator
 
 import msgspec
@@ -67,9 +68,7 @@ class RangeDeletions:
             int.from_bytes(key[first:]): decode_counter(row)
             for key, row in scan(_CURRENT, _COUNT, _AFTER_COUNTS)
         }
-        self._left: dict[int, int] = {}  # the number of intervals of each range deletion
-        for interval in self._intervals.values():
-            self._left[interval.deletion] = self._left.get(interval.deletion, 0) + 1
+        self._left = Counter(each.deletion for each in self._intervals.values())  # intervals, by id
         self._changed: set[int] = set()  # counters that `save` writes
         self.any = bool(self._intervals)  # if there are none, nobody need look for one
         self.finished: list[int] = []  # by this command
@@ -99,9 +98,8 @@ class RangeDeletions:
 
         With each part comes the beginning of the interval that follows it, or b"" for the last.
         """
-        return (
-            self._scan_backward(*span, revision) if reverse else self._scan_forward(*span, revision)
-        )
+        scan = self._scan_backward if reverse else self._scan_forward
+        return scan(*span, revision)
 
     def _scan_forward(self, at: bytes, end: bytes, revision: int) -> Iterator[tuple[Span, bytes]]:
         for start in self._intervals.islice(max(0, self._intervals.bisect_right(at) - 1)):
@@ -224,7 +222,7 @@ class RangeDeletions:
 
     def _add(self, start: bytes, interval: RangeTombstone) -> None:
         self._intervals[start] = interval
-        self._left[interval.deletion] = self._left.get(interval.deletion, 0) + 1
+        self._left[interval.deletion] += 1
         self._state.put(_CURRENT, _INTERVAL + start, msgspec.msgpack.encode(interval))
         self.any = True
 

@@ -14,6 +14,7 @@ from operator import itemgetter
 
 import msgspec
 
+from raycons.config import KIB
 from raycons.runtime.state_machines.contract import State, Table
 from raycons.runtime.state_machines.kv.commands import (
     Failed,
@@ -35,11 +36,7 @@ from raycons.runtime.state_machines.kv.etcd.messages import (
     EtcdPutResult,
     EtcdTxnResult,
 )
-from raycons.runtime.state_machines.kv.keys import (
-    landmark_bounds,
-    landmark_prefix,
-    user_key,
-)
+from raycons.runtime.state_machines.kv.keys import landmark_bounds, landmark_prefix, user_key
 from raycons.runtime.state_machines.kv.mvcc.current_records import Examined
 from raycons.runtime.state_machines.kv.mvcc.undo import UndoLog
 from raycons.runtime.state_machines.kv.mvcc.versions import MvccStore
@@ -50,7 +47,6 @@ from raycons.runtime.state_machines.kv.records import (
     unpack_revision,
 )
 from raycons.runtime.state_machines.kv.settings import (
-    KIB,
     KeyValueSettings,
     invalid_failure,
     validate_span,
@@ -82,18 +78,22 @@ def validate_range(versions: MvccStore, asked: Range) -> Failed | None:
     if asked.limit < 0 or asked.revision < 0:
         return invalid_failure("the limit and the revision of a range are 0 or more")
     if asked.revision > versions.revision:
-        return Failed(
-            FailureCode.FUTURE_REVISION,
-            versions.revision,
-            f"revision {asked.revision} has not happened yet; the newest is {versions.revision}",
-        )
-    if 0 < asked.revision < versions.compacted:
-        return Failed(
-            FailureCode.COMPACTED,
-            versions.compacted,
-            f"revision {asked.revision} is compacted; the oldest is {versions.compacted}",
-        )
+        return future_failure(asked.revision, versions.revision)
+    return validate_readable(asked.revision, versions.compacted)
+
+
+def validate_readable(revision: int, oldest: int) -> Failed | None:
+    """The reason to refuse a read at this revision (0: now) after a compaction, or None."""
+    if 0 < revision < oldest:
+        message = f"revision {revision} is compacted; the oldest is {oldest}"
+        return Failed(FailureCode.COMPACTED, oldest, message)
     return None
+
+
+def future_failure(revision: int, newest: int) -> Failed:
+    """The answer to a read at a revision that this replica has not reached."""
+    message = f"revision {revision} has not happened yet; the newest is {newest}"
+    return Failed(FailureCode.FUTURE_REVISION, newest, message)
 
 
 def pairs_bytes(result: object) -> int:

@@ -313,12 +313,8 @@ class MvccStore(CurrentRecords):
         (key, end), id = self.deletions.first()
         if self.deletions.revision(id) <= self.compacted:
             return 0
-        for stored_key, record in self.state.scan(_CURRENT, *current_bounds(key, end)):
-            return (
-                0
-                if self._history_record(stored_key[len(PAIR) :], record) is DISCARDED
-                else len(record)
-            )
+        for each, record in self._stored_between(key, end):
+            return 0 if self._history_record(each, record) is DISCARDED else len(record)
         return 0
 
     def _erase(self, records: int, size_bytes: int) -> int:
@@ -337,22 +333,21 @@ class MvccStore(CurrentRecords):
     def _erase_first(self, records: int, size_bytes: int) -> list[int]:
         """Delete records from the first interval; returns the size that each counts as."""
         (key, end), id = self.deletions.first()
-        start, stop = current_bounds(key, end)
         doomed: list[tuple[bytes, bytes]] = []
         sizes: list[int] = []
         reached: bytes | None = None
-        for stored_key, record in self.state.scan(_CURRENT, start, stop):
+        for each, record in self._stored_between(key, end):
             if len(doomed) == records or size_bytes <= 0:
-                reached = stored_key[len(PAIR) :]
+                reached = each
                 break
-            doomed.append((stored_key, record))
-            sizes.append(self._erased_bytes(id, stored_key[len(PAIR) :], record))
+            doomed.append((each, record))
+            sizes.append(self._erased_bytes(id, each, record))
             size_bytes -= sizes[-1]
-        for stored_key, record in doomed:
-            self._note_erased(id, stored_key[len(PAIR) :], record)
+        for each, record in doomed:
+            self._note_erased(id, each, record)
         if doomed:
-            last = stop if reached is None else PAIR + reached
-            self.state.clear(_CURRENT, [stored_key for stored_key, _ in doomed], last)
+            _, last = current_bounds(key, reached or end)
+            self.state.clear(_CURRENT, [PAIR + each for each, _ in doomed], last)
         self.deletions.shorten(reached)
         return sizes
 

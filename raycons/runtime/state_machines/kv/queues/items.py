@@ -58,14 +58,8 @@ class StoredItem(msgspec.Struct, array_like=True, gc=False):
         """Its record."""
         if self.free_us or self.excused:
             return _encode(self)
-        if (
-            self.priority
-            or self.due_us
-            or self.expires_us
-            or self.keep_us
-            or self.error
-            or self.tick_us
-        ):
+        has_options = self.priority or self.due_us or self.expires_us or self.keep_us
+        if has_options or self.error or self.tick_us:
             return _encode(astuple(self)[:-2])
         if self.key:
             return _encode((self.deliveries, self.value, self.key))

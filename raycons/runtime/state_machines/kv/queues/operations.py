@@ -1,7 +1,7 @@
 """Carries out the operations on queues that formats 4 to 6 added."""
 
 from collections.abc import Callable, Sequence
-from typing import assert_never
+from dataclasses import dataclass
 
 from raycons.runtime.state_machines.kv.claim_operations import ClaimOperations
 from raycons.runtime.state_machines.kv.commands import Failed, Txn, TxnDone
@@ -43,32 +43,24 @@ from raycons.runtime.state_machines.kv.queues.messages import (
 from raycons.runtime.state_machines.kv.queues.producers import ProducerOperations, too_many_failure
 from raycons.runtime.state_machines.kv.queues.schedules import ScheduleTable
 from raycons.runtime.state_machines.kv.settings import invalid_failure
-from raycons.runtime.state_machines.kv.transactions import compares_hold
+from raycons.runtime.state_machines.kv.transactions import compares_hold, inner_txn
 
-Transact = Callable[
-    [Txn | FencedWrite | DeferredWrite, int, int], AnyResult
-]  # with an id and the time
+Transact = Callable[[Txn | FencedWrite | DeferredWrite, int, int], AnyResult]
 
 
+@dataclass(eq=False)
 class QueueOperations:
-    """`transact` carries out the transaction of a `QueueTransaction`."""
+    """Passes each of them to the part that carries it out."""
 
-    def __init__(
-        self,
-        versions: MvccStore,
-        producers: ProducerOperations,
-        claiming: ClaimOperations,
-        schedule_table: ScheduleTable,
-        transact: Transact,
-    ) -> None:
-        self._versions = versions
-        self._producers = producers
-        self._claiming = claiming
-        self._schedule_table = schedule_table
-        self._transact = transact
+    _versions: MvccStore
+    _producers: ProducerOperations
+    _claiming: ClaimOperations
+    _schedule_table: ScheduleTable
+    _transact: Transact  # carries out a transaction, with an id and the time
 
     def apply(self, operation: QueueOperation, id: int, time_us: int) -> AnyResult:
         """Carry out an operation, which may use `ids_needed` ids from `id` on."""
+        term = self._versions.command_term
         match operation:
             case TakeMany():
                 return self._claiming.take_many(operation, id, time_us)
@@ -84,20 +76,16 @@ class QueueOperations:
             case QueueTransaction():
                 return self._apply_transaction(operation, id, time_us)
             case SetSchedule():
-                return self._schedule_table.set(operation, id, time_us, self._versions.command_term)
+                return self._schedule_table.set(operation, id, time_us, term)
             case ResumeSchedule():
-                resumed = self._schedule_table.resume(
-                    operation, id, time_us, self._versions.command_term
-                )
+                resumed = self._schedule_table.resume(operation, id, time_us, term)
                 return Revoked(self._versions.revision, resumed)
             case StartSchedule():
-                return self._schedule_table.start(operation, time_us, self._versions.command_term)
+                return self._schedule_table.start(operation, time_us, term)
             case Unschedule():
                 return Revoked(self._versions.revision, self._schedule_table.delete(operation))
             case Tick():
                 return self._schedule_table.tick(operation, id, time_us)
-            case _:
-                assert_never(operation)
 
     def _validate(self, step: QueueStep) -> Failed | None:
         if isinstance(step, FinishItems):
@@ -118,10 +106,7 @@ class QueueOperations:
 
     def _apply_transaction(self, asked: QueueTransaction, id: int, time_us: int) -> AnyResult:
         """All checks come before the transaction, which is the last thing that can fail."""
-        txn: object = asked.operation
-        while isinstance(txn, FencedWrite | DeferredWrite):
-            txn = txn.operation
-        if not isinstance(txn, Txn):
+        if (txn := inner_txn(asked.operation)) is None:
             return invalid_failure("steps on queues belong to a transaction")
         both = (*asked.then, *asked.otherwise)
         if sum(map(ids_needed, both)) > MAX_ITEMS:

@@ -1,14 +1,15 @@
 """Adds items to queues, and answers questions about them; `claim_operations` takes them."""
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from itertools import islice
 
-from raycons.runtime.state_machines.kv import coordination
 from raycons.runtime.state_machines.kv.claims import ClaimTable
 from raycons.runtime.state_machines.kv.commands import Failed
 from raycons.runtime.state_machines.kv.coordination import (
     DeadLetters,
     GetQueueLengths,
+    Item,
     ListDeadLetters,
     Push,
     Pushed,
@@ -51,13 +52,13 @@ _MAX_LISTED = 100
 _MAX_LISTED_BYTES = 1 << 20
 
 
+@dataclass(eq=False)
 class ProducerOperations:
     """The operations on a group's queues that need no claim."""
 
-    def __init__(self, queues: QueueTable, claims: ClaimTable, settings: KeyValueSettings) -> None:
-        self._queues = queues
-        self._claims = claims
-        self._settings = settings
+    _queues: QueueTable
+    _claims: ClaimTable
+    _settings: KeyValueSettings
 
     # --- putting ----------------------------------------------------------------------------------
 
@@ -67,7 +68,7 @@ class ProducerOperations:
         refused = self.validate(Enqueue(name, (asked.value,), keys))
         if refused is not None:
             return refused
-        if keys and self._queues.deduplicate(name, keys[0], 0, time_us) is not None:
+        if keys and self._queues.known_keys.add(name, keys[0], 0, time_us) is not None:
             return Pushed(0)
         self._queues.push(name, item_id, StoredItem(0, asked.value, *keys))
         self._claims.grant_new_items(name, time_us)
@@ -87,7 +88,7 @@ class ProducerOperations:
         known = []
         for position, value in enumerate(asked.values):
             item_id, key = first + position, keys[position] if keys else b""
-            earlier = queues.deduplicate(name, key, item_id, time_us) if key else None
+            earlier = queues.known_keys.add(name, key, item_id, time_us) if key else None
             if earlier is not None:
                 known.append((position, earlier))
                 continue
@@ -183,10 +184,7 @@ class ProducerOperations:
         found = self.list_items(ListItems(asked.name, asked.after, only_dead_letters=True))
         if isinstance(found, Failed):
             return found
-        items = (
-            coordination.Item(each.item_id, each.deliveries, each.value) for each in found.items
-        )
-        return DeadLetters(tuple(items))
+        return DeadLetters(tuple(Item(it.item_id, it.deliveries, it.value) for it in found.items))
 
     def list_items(self, asked: ListItems) -> ItemsListed | Failed:
         """A part of a queue's items."""
@@ -220,11 +218,9 @@ class ProducerOperations:
         if found is not None:
             return ItemStatus(found[0], None, found[1].error)
         end = self._queues.outcome(asked.name, asked.item_id)
-        return (
-            ItemStatus(ItemState.UNKNOWN)
-            if end is None
-            else ItemStatus(end.stage, end.result, end.error)
-        )
+        if end is None:
+            return ItemStatus(ItemState.UNKNOWN)
+        return ItemStatus(end.stage, end.result, end.error)
 
 
 def too_many_failure() -> Failed:

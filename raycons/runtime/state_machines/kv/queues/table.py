@@ -50,6 +50,7 @@ from raycons.runtime.state_machines.kv.queues.timers import (
 
 _CURRENT = Table.CURRENT
 _UNUSED = QueueCounts()
+_NOT_TAKEN = ItemState.FREE, ItemState.DELAYED, ItemState.DEAD_LETTER
 
 # Part of the log's format.
 _MAX_TIMED = 512  # timers and expired items that one command handles
@@ -89,7 +90,7 @@ class QueueTable:
         self.timers = ItemTimers(state, BY_REPLICATED_TIME)
         self._expiries = ItemTimers(state, BY_EXPIRY_CLOCK)
         self.settled: list[int] = []  # the ids of items that this command ended or dead-lettered
-        self._known = IdempotencyKeys(state)
+        self.known_keys = IdempotencyKeys(state)
         self._queues: dict[bytes, _Queue] = {}
         self._names: set[bytes] | None = None  # of all queues, once somebody has asked for them
         self._resized: dict[bytes, _Queue] = {}  # by this command
@@ -101,7 +102,7 @@ class QueueTable:
         item.
         """
         self._queues, self._names, self._changed = {}, None, None
-        self._known.load()
+        self.known_keys.load()
         self.timers.load()
         self._expiries.load()
 
@@ -205,11 +206,8 @@ class QueueTable:
         return sorted(found, key=lambda name: (len(name), name))
 
     def _stored_names(self) -> Iterator[bytes]:
-        start, end = PLAIN, DEAD_LETTER
-        while True:
-            first = next(iter(self._state.scan(_CURRENT, start, end)), None)
-            if first is None:
-                return
+        start = PLAIN
+        while first := next(self._state.scan(_CURRENT, start, DEAD_LETTER), None):
             key, _ = first
             name = key[3 : 3 + int.from_bytes(key[1:3])]
             yield name
@@ -266,10 +264,6 @@ class QueueTable:
         queue.sizes.paused = paused
         self._queues[name] = self._resized[name] = queue
         return True
-
-    def deduplicate(self, name: bytes, key: bytes, item_id: int, time_us: int) -> int | None:
-        """As `IdempotencyKeys.add`."""
-        return self._known.add(name, key, item_id, time_us)
 
     def first_free(self, name: bytes, time_us: int) -> tuple[int, StoredItem] | None:
         """The item that `take` would return, with its id; deletes expired ones before it."""
@@ -366,9 +360,7 @@ class QueueTable:
 
     def undo_requeue(self, name: bytes, item_id: int, *, was_excused: bool) -> bool:
         """Undo `requeue`, unless the item has left its queue; returns whether it did."""
-        item = self._remove(
-            name, item_id, (ItemState.FREE, ItemState.DELAYED, ItemState.DEAD_LETTER)
-        )
+        item = self._remove(name, item_id, _NOT_TAKEN)
         if item is None:
             return False
         if was_excused:
@@ -394,9 +386,7 @@ class QueueTable:
 
     def discard(self, name: bytes, item_id: int, time_us: int) -> bool:
         """Delete an item, unless it is taken; returns whether it did."""
-        item = self._remove(
-            name, item_id, (ItemState.FREE, ItemState.DELAYED, ItemState.DEAD_LETTER)
-        )
+        item = self._remove(name, item_id, _NOT_TAKEN)
         if item is not None:
             self._record_outcome(self._queues[name], item_id, item, ItemState.DISCARDED, time_us)
         return item is not None
@@ -503,9 +493,9 @@ class QueueTable:
         """Note that an item has left its queue for good."""
         self.settled.append(item_id)
         if item.key and stage is not ItemState.DONE and self.command_format >= 5:
-            self._known.forget(queue.name, item.key)
+            self.known_keys.forget(queue.name, item.key)
         elif item.key:
-            self._known.start_retention(queue.name, item.key, time_us)
+            self.known_keys.start_retention(queue.name, item.key, time_us)
         if item.keep_us:
             end = ItemOutcome(stage, result, "" if stage is ItemState.DONE else item.error)
             self._state.put(_CURRENT, stored_key(ENDED, queue.name, item_id), end.encode())

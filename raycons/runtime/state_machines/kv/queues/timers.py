@@ -8,6 +8,7 @@ has left its queue, the record of its end is deleted.
 """
 
 import struct
+from functools import partial
 from itertools import islice
 
 from raycons.runtime.state_machines.contract import State, Table
@@ -25,7 +26,7 @@ class ItemTimers:
 
     def __init__(self, state: State, table: bytes) -> None:
         self._state = state
-        self._table, self._end = table, after_prefix(table)
+        self._key, self._end = partial(_KEY.pack, table), after_prefix(table)
         # No timer is earlier. Without it, a scan would pass all that were deleted.
         self.earliest_us = NEVER_US
 
@@ -36,23 +37,21 @@ class ItemTimers:
 
     def set(self, time_us: int, name: bytes, item_id: int) -> None:
         """Set a timer for an item, unless it has one for this time."""
-        self._state.put(_CURRENT, _KEY.pack(self._table, time_us, item_id) + name, b"")
+        self._state.put(_CURRENT, self._key(time_us, item_id) + name, b"")
         self.earliest_us = min(self.earliest_us, time_us)
 
     def is_set(self, time_us: int, name: bytes, item_id: int) -> bool:
         """Whether an item has a timer for this time."""
-        return (
-            self._state.get(_CURRENT, _KEY.pack(self._table, time_us, item_id) + name) is not None
-        )
+        return self._state.get(_CURRENT, self._key(time_us, item_id) + name) is not None
 
     def clear(self, time_us: int, name: bytes, item_id: int) -> None:
         """Remove a timer, if it is set."""
-        self._state.delete(_CURRENT, _KEY.pack(self._table, time_us, item_id) + name)
+        self._state.delete(_CURRENT, self._key(time_us, item_id) + name)
 
     def next_us(self, time_us: int) -> int:
         """A time before which no timer is due; if it is not after `time_us`, one is due now."""
         if self.earliest_us <= time_us:
-            start = _KEY.pack(self._table, self.earliest_us, 0)
+            start = self._key(self.earliest_us, 0)
             first = next(self._state.scan(_CURRENT, start, self._end), None)
             self.earliest_us = NEVER_US if first is None else _KEY.unpack_from(first[0])[1]
         return self.earliest_us
@@ -61,10 +60,7 @@ class ItemTimers:
         """The first timers that are due: the time, the queue and the id of each."""
         if self.earliest_us > time_us:
             return []
-        start, end = (
-            _KEY.pack(self._table, self.earliest_us, 0),
-            _KEY.pack(self._table, time_us + 1, 0),
-        )
+        start, end = self._key(self.earliest_us, 0), self._key(time_us + 1, 0)
         due = []
         for key, _ in islice(self._state.scan(_CURRENT, start, end), at_most):
             _, due_us, item_id = _KEY.unpack_from(key)

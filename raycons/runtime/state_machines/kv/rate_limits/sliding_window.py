@@ -45,9 +45,7 @@ _LATER_US = 10_000
 _RETURN_US = 25_000  # at most, if it waits for permits that others may be about to return
 
 Moment = tuple[int, int]  # a time, and the permits that were used then or before
-Waiting = tuple[
-    int, int, int
-]  # since when calls wait, for how many permits, and `WaiterGroup.call`
+Waiting = tuple[int, int, int]  # since when calls wait, their permits, and `WaiterGroup.call`
 
 
 class SlidingWindow(msgspec.Struct, array_like=True):
@@ -305,12 +303,8 @@ class RateLimit(msgspec.Struct, array_like=True):
         """
 
         def claim(id: int) -> tuple[bool, int, int]:
-            borrower = self.borrowers[id]
-            return (
-                bool(borrower.groups),
-                -borrower.groups[0][0] if borrower.groups else borrower.ends_us,
-                id,
-            )
+            groups, ends_us = self.borrowers[id].groups, self.borrowers[id].ends_us
+            return (True, -groups[0][0], id) if groups else (False, ends_us, id)
 
         borrower = self.borrowers.pop(min(self.borrowers, key=claim))
         self._record(borrower.ends_us, borrower.lent)

@@ -93,7 +93,7 @@ class RateLimitTable:
         """Read the clock from the state."""
         row = self._state.get(_CURRENT, CLOCK)
         self._clock = None if row is None else msgspec.msgpack.decode(row, type=RateLimitClock)
-        self._review_us = self._first_review_us() or 0
+        self._review_us = self._first_review_us()
 
     def begin_command(self, command: Command) -> None:
         """The next operations belong to this command."""
@@ -220,7 +220,7 @@ class RateLimitTable:
                 self._state.delete(_CURRENT, _RATE_LIMIT + name)
                 deleted += 1
         self._room_bytes -= _MIN_BYTES
-        self._review_us = self._first_review_us() or 0
+        self._review_us = self._first_review_us()
         if not self._review_us:
             self._clock = None
             self._state.delete(_CURRENT, CLOCK)
@@ -240,10 +240,10 @@ class RateLimitTable:
     def _review_at(self, time_us: int, name: bytes) -> None:
         self._state.put(_CURRENT, _REVIEW + time_us.to_bytes(8) + name, b"\x01")
 
-    def _first_review_us(self) -> int | None:
+    def _first_review_us(self) -> int:
         for key, _ in self._state.scan(_CURRENT, _REVIEW, _AFTER_REVIEWS):
             return int.from_bytes(key[len(_REVIEW) : _NAME_AT])
-        return None
+        return 0
 
 
 def _validate_borrow(asked: BorrowPermits) -> Failed | None:

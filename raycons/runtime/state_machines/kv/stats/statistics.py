@@ -8,7 +8,6 @@ from operator import add, sub
 from msgspec.structs import astuple
 from sortedcontainers import SortedSet
 
-from raycons.runtime.state_machines.kv.attachments import Attachments
 from raycons.runtime.state_machines.kv.leases import LeaseTable
 from raycons.runtime.state_machines.kv.queues.messages import ItemState
 from raycons.runtime.state_machines.kv.queues.table import QueueTable
@@ -38,17 +37,10 @@ _EMPTY = ItemCounts()
 class Statistics:
     """The statistics of one replica."""
 
-    def __init__(
-        self,
-        queues: QueueTable,
-        leases: LeaseTable,
-        rate_limits: RateLimitTable,
-        attachments: Attachments,
-    ) -> None:
+    def __init__(self, queues: QueueTable, leases: LeaseTable, rate_limits: RateLimitTable) -> None:
         self._queues = queues
         self._leases = leases
         self._rate_limits = rate_limits
-        self._attachments = attachments
         self._index = QueueIndex(queues)
         # The replicated time at the leader's last look for due work, about once a second. Without
         # it, nothing would age in a group that writes no entries.
@@ -130,7 +122,7 @@ class Statistics:
         return LimitsListed(tuple(rows), found[limit][0] if len(found) > limit else None)
 
     def _left_us(self, key: bytes) -> int | None:
-        lease, ends_us = self._attachments.lease_and_expiry(key)
+        lease, ends_us = self._leases.attachments.lease_and_expiry(key)
         if lease in self._leases:
             return max(0, self._leases[lease].ends_us - self._now_us)
         now_us = self._leases.expiry_clock.read_us(self._now_us)
