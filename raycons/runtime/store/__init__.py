@@ -8,7 +8,6 @@ wal_mark       records how far that log was synced, to detect a lost tail
 tuning         the settings of RocksDB
 garbage        frees the space of deleted data
 free_space     measures the free space, and keeps a reserve for a full disk
-live_files     checks that the files of an open RocksDB still exist
 failures       translates the errors of RocksDB and the operating system
 integrity      reads the tables and the log of a store that is in use, to find damage
 faulty         a store with a slow, hung or failing disk, for tests

@@ -5,12 +5,11 @@ clones. A clone gets a new id as long as it has no store, because configurations
 id of their host.
 """
 
-import os
 import secrets
 from pathlib import Path
 
-from raycons.runtime.store.failures import store_error
-from raycons.runtime.store.host import HOST_ID, host_id, sync_directory, write_synced
+from raycons.runtime.store.failures import as_store_error
+from raycons.runtime.store.host import HOST_ID, host_id, replace_file
 from raycons.runtime.system.disks import boot_id
 
 
@@ -19,10 +18,8 @@ def host_id_location(root: Path) -> str:
 
     Until a reboot, no other host and no copy of the file has the same one. Raises StoreError.
     """
-    try:
+    with as_store_error(root):
         found = (root / HOST_ID).stat()
-    except OSError as error:
-        raise store_error(error, root) from error
     return f"{boot_id()}/{found.st_dev}/{found.st_ino}"
 
 
@@ -36,13 +33,7 @@ def renew_host_id(root: Path, shared: str) -> str:
 
     A host that has a store by now keeps its id. Raises StoreError.
     """
-    if host_id(root) != shared or has_stores(root):
-        return host_id(root)
-    try:
-        aside = root / f".{HOST_ID}-{secrets.token_hex(8)}"
-        write_synced(aside, secrets.token_hex(16).encode())
-        os.replace(aside, root / HOST_ID)
-        sync_directory(root)
-    except OSError as error:
-        raise store_error(error, root) from error
+    if host_id(root) == shared and not has_stores(root):
+        with as_store_error(root):
+            replace_file(root / HOST_ID, secrets.token_hex(16).encode())
     return host_id(root)

@@ -33,15 +33,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from raycons.errors import (
-    BadArgument,
-    StoreCorrupt,
-    StoreError,
-    StoreFormatMismatch,
-    StoreLocked,
-)
+from raycons.errors import BadArgument, StoreCorrupt, StoreError, StoreFormatMismatch, StoreLocked
 from raycons.runtime.store.contract import Batch, Space
-from raycons.runtime.store.failures import store_error
+from raycons.runtime.store.failures import as_store_error, store_error
 from raycons.runtime.store.filesystem import check_local_file_system
 from raycons.runtime.store.host import (
     default_root,
@@ -152,7 +146,7 @@ def create(
             _make_database(aside / DATABASE, identity.nonce)
             if settings:
                 replace_file(aside / SETTINGS, settings)
-            _write_identity(aside, identity)
+            replace_file(aside / IDENTITY, _encode_identity(identity))
             os.rename(aside, path)  # fails if another, non-empty directory exists by now
         finally:
             if aside.exists():
@@ -234,14 +228,10 @@ class MemberDirectory:
 
         Older releases did not sync it, so a power failure may have left an empty file.
         """
-        file = self.path / SETTINGS
         try:
-            msgspec.json.decode(file.read_bytes())
+            msgspec.json.decode((self.path / SETTINGS).read_bytes())
         except OSError, msgspec.MsgspecError:
-            try:
-                replace_file(file, settings)
-            except OSError as error:
-                raise store_error(error, self.path) from error
+            self._replace(SETTINGS, settings)
 
     def save_secret(self, secret: bytes) -> None:
         """Keep the cluster's secret for its next start, if the disk has room.
@@ -263,33 +253,25 @@ class MemberDirectory:
 
     def gateways(self) -> str:
         """What `save_gateways` has written; "" if nothing, or if it is unreadable."""
-        try:
-            return (self.path / GATEWAYS).read_text("utf-8")
-        except OSError, UnicodeError:
-            return ""
+        return _read_text(self.path / GATEWAYS)
 
     def save_gateways(self, order: str) -> None:
         """Keep the settings of the cluster's etcd gateways, in JSON, durably."""
-        try:
-            replace_file(self.path / GATEWAYS, order.encode())
-        except OSError as error:
-            raise store_error(error, self.path) from error
+        self._replace(GATEWAYS, order.encode())
 
     def link(self) -> bytes | None:
         """What `keep_link` has written; None if nothing. Raises StoreError."""
-        try:
+        with as_store_error(self.path), contextlib.suppress(FileNotFoundError):
             return (self.path / LINK).read_bytes()
-        except FileNotFoundError:
-            return None
-        except OSError as error:
-            raise store_error(error, self.path) from error
+        return None
 
     def keep_link(self, link: bytes) -> None:
         """Keep the link to the cluster's archive, in JSON, durably."""
-        try:
-            replace_file(self.path / LINK, link)
-        except OSError as error:
-            raise store_error(error, self.path) from error
+        self._replace(LINK, link)
+
+    def _replace(self, name: str, content: bytes) -> None:
+        with as_store_error(self.path):
+            replace_file(self.path / name, content)
 
     def _save(self, name: str, content: bytes) -> None:
         file = self.path / name
@@ -300,10 +282,7 @@ class MemberDirectory:
     def retire(self, reason: str) -> None:
         """Record that this identity must never serve again; the data stays."""
         self.identity = msgspec.structs.replace(self.identity, retired=reason)
-        try:
-            _write_identity(self.path, self.identity)
-        except OSError as error:
-            raise store_error(error, self.path) from error
+        self._replace(IDENTITY, _encode_identity(self.identity))
 
     def destroy(self) -> None:
         """Remove the directory with all its data, and release it; the store must be closed."""
@@ -319,35 +298,35 @@ class MemberDirectory:
 
 def read_duty(path: Path) -> str:
     """What `save_duty` has written; "" if nothing, or if it is unreadable."""
+    return _read_text(path / DUTY)
+
+
+def _read_text(file: Path) -> str:
     try:
-        return (path / DUTY).read_text("utf-8")
+        return file.read_text("utf-8")
     except OSError, UnicodeError:
         return ""
 
 
 def remove(path: Path) -> None:
     """Remove a store's directory with all its data, even if it is unreadable."""
-    try:
+    with as_store_error(path):
         # Move it away first, so that a crash cannot leave it looking like a damaged store.
         gone = path.parent / f".gone-{path.name}-{secrets.token_hex(8)}"
         os.rename(path, gone)
         sync_directory(path.parent)
         shutil.rmtree(gone)
-    except OSError as error:
-        raise store_error(error, path) from error
 
 
 def set_aside(path: Path) -> Path:
     """Move a store to where no start finds it; returns that place."""
     place = path.parent / SET_ASIDE / f"{path.name}-{secrets.token_hex(4)}"
-    try:
+    with as_store_error(path):
         make_directory(place.parent)
         with contextlib.suppress(FileNotFoundError):  # another Ray node on this host was faster
             os.rename(path, place)
         sync_directory(place.parent)
         sync_directory(path.parent)
-    except OSError as error:
-        raise store_error(error, path) from error
     return place
 
 
@@ -410,30 +389,22 @@ def _make_database(path: Path, nonce: int) -> None:
 
 def _lock(path: Path) -> int:
     """An open file that holds the lock. Raises StoreLocked, with the holder's process id."""
-    file = path / LOCK
-    try:
-        descriptor = os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE)
-    except OSError as error:
-        raise store_error(error, path) from error
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError as error:
-        holder = os.pread(descriptor, 32, 0).decode(errors="replace").strip() or "unknown"
-        os.close(descriptor)
-        raise StoreLocked(
-            f"{path} is held by process {holder}; stop that process before opening the store again"
-        ) from error
-    except OSError as error:
-        os.close(descriptor)
-        raise store_error(error, path) from error
-    try:
+    with as_store_error(path), contextlib.ExitStack() as on_failure:
+        descriptor = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE)
+        on_failure.callback(os.close, descriptor)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            holder = os.pread(descriptor, 32, 0).decode(errors="replace").strip() or "unknown"
+            raise StoreLocked(
+                f"{path} is held by process {holder}; stop that process before opening the store "
+                "again"
+            ) from error
         os.ftruncate(descriptor, 0)
         os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
-    except OSError as error:
-        os.close(descriptor)
-        raise store_error(error, path) from error
+        on_failure.pop_all()
     return descriptor
 
 
-def _write_identity(path: Path, identity: StoreIdentity) -> None:
-    replace_file(path / IDENTITY, msgspec.json.format(msgspec.json.encode(identity)) + b"\n")
+def _encode_identity(identity: StoreIdentity) -> bytes:
+    return msgspec.json.format(msgspec.json.encode(identity)) + b"\n"

@@ -1,6 +1,8 @@
 """Errors of stores for users, from those of RocksDB and the operating system."""
 
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from raycons.errors import StoreCorrupt, StoreError, StoreFull, StoreLocked, StoreReadOnly
@@ -56,6 +58,15 @@ def store_error(error: Exception, path: Path) -> StoreError:
         f"the store in {path} failed: {text}; check the disk and the system log; the member "
         "retries automatically"
     )
+
+
+@contextmanager
+def as_store_error(path: Path) -> Iterator[None]:
+    """Raise the `store_error` for an OSError in this block."""
+    try:
+        yield
+    except OSError as error:
+        raise store_error(error, path) from error
 
 
 def _without_paths(error: Exception, path: Path) -> str:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from rocksdict import Rdict, ReadOptions
 
-from raycons.runtime.store.tuning import MIB
+from raycons.config import MIB
 from raycons.util import thread_locks
 
 WORTH_BYTES = 4 * MIB  # less is not worth rewriting tables at once
@@ -34,17 +34,6 @@ class GarbageTracker:
 
     This is approximate, because one thread adds to it while another frees it.
     """
-
-    __slots__ = (
-        "_end",
-        "_family",
-        "_keys",
-        "_merge_bytes",
-        "_pause_s",
-        "_paused_until",
-        "_ranges",
-        "_start",
-    )
 
     def __init__(self, family: Rdict, merge_bytes: int) -> None:
         """`merge_bytes`: what RocksDB rewrites at once."""

@@ -10,7 +10,7 @@ from pathlib import Path
 import platformdirs
 
 from raycons.errors import BadArgument
-from raycons.runtime.store.failures import store_error
+from raycons.runtime.store.failures import as_store_error
 from raycons.runtime.store.permissions import DIRECTORY, SHARED_FILE, is_shared, private_opener
 from raycons.runtime.system import disks
 
@@ -59,7 +59,7 @@ def absolute_root(path: str | os.PathLike[str] | None) -> str | None:
 def host_id(root: Path) -> str:
     """This host's random id, created once for each data root, safely against races."""
     file = root / HOST_ID
-    try:
+    with as_store_error(root):
         if not file.exists():
             make_directory(root)
             aside = root / f".{HOST_ID}-{secrets.token_hex(8)}"
@@ -74,8 +74,6 @@ def host_id(root: Path) -> str:
                 aside.unlink()
             sync_directory(root)
         return _read_host_id(file) or _repair_host_id(root)
-    except OSError as error:
-        raise store_error(error, root) from error
 
 
 def _read_host_id(file: Path) -> str:

@@ -14,20 +14,15 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from rocksdict import AccessType, Cache, Rdict, ReadOptions
+from rocksdict import AccessType, Rdict, ReadOptions
 
+from raycons.config import MIB
 from raycons.errors import StoreCorrupt, StoreError
 from raycons.runtime.store import wal
 from raycons.runtime.store.contract import Space
 from raycons.runtime.store.failures import store_error
-from raycons.runtime.store.rocks import (
-    FAMILIES,
-    LOG_DIRECTORY,
-    POSITION,
-    POSITION_FAMILY,
-    POSITION_KEY,
-)
-from raycons.runtime.store.tuning import BLOCK_CACHE_BYTES, MIB, common_options, family_options
+from raycons.runtime.store.rocks import LOG_DIRECTORY, POSITION, POSITION_KEY
+from raycons.runtime.store.tuning import FAMILIES, POSITION_FAMILY, all_options
 from raycons.runtime.system.disks import drop_cache, read_uncached, supports_direct_reads
 
 MAX_ATTEMPTS = 50  # to open the tables between two changes of the manifest
@@ -80,9 +75,7 @@ def _open_tables(path: Path) -> Iterator[dict[str, Rdict]]:
     with _reading(path):
         manifest = _manifest(path)
         content, tables = read_uncached(manifest), [*path.glob("*.sst")]
-    cache = Cache(BLOCK_CACHE_BYTES)
-    options = {FAMILIES[space]: family_options(space, cache, create=False) for space in Space}
-    options[POSITION_FAMILY] = common_options(create=False)
+    options = all_options(create=False)
     names, common = [*options], options.pop(FAMILIES[Space.META])
     common.set_max_open_files(-1)
     # RocksDB aligns direct reads for the disk of the links, whose sectors may be smaller.

@@ -11,7 +11,7 @@ from itertools import islice
 from sortedcontainers import SortedDict, SortedList
 
 from raycons.errors import StoreError
-from raycons.runtime.store.contract import DELETE, PUT, Batch, Space
+from raycons.runtime.store.contract import DELETE, DELETE_RANGE, PUT, Batch, Space
 
 FIRST_SLICE, NEXT_SLICES = 16, 256  # keys that a scan reads at once; many scans need only a few
 
@@ -26,13 +26,11 @@ class MemoryStore:
         self._closed = False
 
     def get(self, space: Space, key: bytes) -> bytes | None:
-        """The value of `key`, or None."""
         return self._values[space].get(key)
 
     def scan(
         self, space: Space, start: bytes, end: bytes, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """The pairs from `start` to before `end`, in reverse if requested."""
         values, keys, wanted = self._values[space], self._keys[space], FIRST_SLICE
         while start < end:
             found = list(islice(keys.irange(start, end, (True, False), reverse), wanted))
@@ -71,7 +69,6 @@ class MemoryStore:
         """Do nothing, because there is no log."""
 
     def view(self, *, fatal: bool = True) -> MemoryView:
-        """A consistent view of the present content."""
         view = MemoryView(self)
         self._views.append(view)
         return view
@@ -103,20 +100,11 @@ class MemoryStore:
 
     def _preserve_for_views(self, batch: Batch) -> None:
         for action, space, key, value in batch.operations:
-            values = self._values[space]
-            touched = (
-                (key,)
-                if action in (PUT, DELETE)
-                else self._keys[space].irange(key, value, (True, False))
-            )
+            keys, values = self._keys[space], self._values[space]
+            touched = keys.irange(key, value, (True, False)) if action == DELETE_RANGE else (key,)
             for changed in touched:
-                before = values.get(changed)
-                for view in self._views:
-                    view.preserve(space, changed, before)
-
-    def _forget(self, view: MemoryView) -> None:
-        if view in self._views:
-            self._views.remove(view)
+                for view in self._views:  # only the first change matters
+                    view._replaced[space].setdefault(changed, values.get(changed))
 
 
 class MemoryView:
@@ -129,14 +117,7 @@ class MemoryView:
             SortedDict() for _ in Space
         )
 
-    def preserve(self, space: Space, key: bytes, before: bytes | None) -> None:
-        """`key` is about to change from `before`; only the first change matters."""
-        replaced = self._replaced[space]
-        if key not in replaced:
-            replaced[key] = before
-
     def scan(self, space: Space, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The pairs from `start` up to, not including, `end`, in key order."""
         while start < end:
             if self._store is None:
                 raise StoreError("this view was closed; open a new one")
@@ -157,7 +138,6 @@ class MemoryView:
             start = until
 
     def close(self) -> None:
-        """Release the view; it cannot be used afterwards."""
         if self._store is not None:
-            self._store._forget(self)
+            self._store._views.remove(self)
             self._store = None

@@ -26,31 +26,31 @@ Rules of this file:
 
 import os
 import secrets
+import shutil
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from struct import Struct
 from weakref import WeakSet
 
-from rocksdict import Cache, Rdict, RdictIter, ReadOptions, WriteBatch, WriteOptions
+from rocksdict import Rdict, RdictIter, ReadOptions, WriteBatch, WriteOptions
 
+from raycons.config import MIB
 from raycons.errors import StoreCorrupt, StoreError
 from raycons.runtime.store import wal
 from raycons.runtime.store.contract import DELETE, PUT, Batch, Operation, Space
 from raycons.runtime.store.failures import store_error
 from raycons.runtime.store.garbage import GarbageTracker, LargeDeletions
 from raycons.runtime.store.host import exists
-from raycons.runtime.store.live_files import missing_table_file
 from raycons.runtime.store.permissions import DIRECTORY
 from raycons.runtime.store.tuning import (
-    BLOCK_CACHE_BYTES,
-    MIB,
+    FAMILIES,
     READAHEAD_BYTES,
     WRITE_BUFFER_BYTES,
+    all_options,
     buffer_bytes,
-    common_options,
     compaction_bytes,
-    family_options,
     open_files,
 )
 from raycons.util import thread_locks
@@ -59,14 +59,8 @@ REPLAYED_PER_BATCH = 1000  # operations
 MAX_WAITING = 64  # limits for the batches that go to the tables together
 MAX_WAITING_BYTES = MIB // 4
 
-FAMILIES = {
-    Space.META: "default",
-    Space.LOG: "log",
-    Space.CURRENT: "current",
-    Space.HISTORY: "history",
-}
 # The position in the log (a `wal.WalPosition`) up to which the tables hold everything.
-POSITION_FAMILY, POSITION_KEY = "wal", b"position"
+POSITION_KEY = b"position"
 POSITION = Struct(">QQQ")
 LOG_DIRECTORY = "wal"
 _LOG = Space.LOG  # looking up an enum's member is slow, and every write needs this one
@@ -119,14 +113,8 @@ class RocksStore:
             raise store_error(error, self.path) from error
 
     def _open_tables(self, max_buffer_bytes: int, *, create: bool) -> None:
-        cache = Cache(BLOCK_CACHE_BYTES)
-        disk = os.statvfs(self.path)
-        size = min(max_buffer_bytes, buffer_bytes(disk.f_blocks * disk.f_frsize))
-        options = {
-            FAMILIES[space]: family_options(space, cache, create=create, buffer_bytes=size)
-            for space in Space
-        }
-        options[POSITION_FAMILY] = common_options(create=create, buffer_bytes=size)
+        size = min(max_buffer_bytes, buffer_bytes(shutil.disk_usage(self.path).total))
+        options = all_options(create=create, buffer_bytes=size)
         tables = sum(name.endswith(".sst") for name in os.listdir(self.path))
         options[FAMILIES[Space.META]].set_max_open_files(open_files(tables))
         names = list(options)
@@ -143,7 +131,6 @@ class RocksStore:
         self._unlogged.disable_wal = True  # type: ignore[method-assign,assignment]  # no method
 
     def get(self, space: Space, key: bytes) -> bytes | None:
-        """The value of `key`, or None."""
         if self._failure is not None:
             raise self._repeat_error()
         try:
@@ -204,20 +191,14 @@ class RocksStore:
 
         For filling a store that is of no use until it is full. This may wait for the disk.
         """
-        if self._failure is not None:
-            raise self._repeat_error()
-        try:
+        with self._guarded():
             self._apply_pending()
             self._apply_batches([(batch.operations, self._log.position)])
             self._has_unlogged = True
-        except Exception as error:
-            raise self._fail(error) from error
 
     def flush(self) -> None:
         """Block until the tables on disk hold all batches."""
-        if self._failure is not None:
-            raise self._repeat_error()
-        try:
+        with self._guarded():
             self._apply_pending()
             for family in self._families:  # the position comes last
                 self._flush(family)
@@ -225,8 +206,6 @@ class RocksStore:
                 # If the tables lost these batches, a replay of this log would hide the loss.
                 self._log.close()
                 self._log, self._has_unlogged = self._begin_log(self._log.position), False
-        except Exception as error:
-            raise self._fail(error) from error
 
     def sync(self) -> None:
         """Block until all batches written before this call are on disk, while others write."""
@@ -252,10 +231,8 @@ class RocksStore:
     def sync_deferred(self) -> None:
         """Mark the synced end of the log as complete."""
         if self._failure is None:
-            try:
+            with self._guarded():
                 self._log.sync_deferred()
-            except Exception as error:
-                raise self._fail(error) from error
 
     @property
     def position(self) -> wal.WalPosition:
@@ -263,12 +240,8 @@ class RocksStore:
         return self._log.position
 
     def view(self, *, fatal: bool = True) -> RocksView:
-        if self._failure is not None:
-            raise self._repeat_error()
-        try:
+        with self._guarded():
             self._apply_pending()
-        except Exception as error:
-            raise self._fail(error) from error
         view = RocksView(self, fatal=fatal)
         self._views.add(view)
         return view
@@ -287,8 +260,7 @@ class RocksStore:
             return self._failure is None and any(map(self._is_worth_freeing, self._garbage))
 
     def _is_worth_freeing(self, garbage: GarbageTracker) -> bool:
-        disk = os.statvfs(self.path)
-        return garbage.is_worth_freeing(disk.f_bavail * disk.f_frsize)
+        return garbage.is_worth_freeing(shutil.disk_usage(self.path).free)
 
     def reclaim(self) -> None:
         """Free the space of deleted data, except in the log. Blocks, so call it on a thread."""
@@ -312,16 +284,28 @@ class RocksStore:
     def trim_log(self) -> None:
         """Free the space that large batches took in the log. Call it on the thread that writes."""
         if self._failure is None:
-            try:
+            with self._guarded():
                 self._log.trim()
-            except Exception as error:
-                raise self._fail(error) from error
 
     def missing_file(self) -> Path | None:
         """A file that the next opening needs, but that is gone. Blocks; raises OSError."""
         if self._failure is not None:
             return None
-        return self._log.missing_file() or missing_table_file(self._db, self.path)
+        return self._log.missing_file() or self._missing_table_file()
+
+    def _missing_table_file(self) -> Path | None:
+        """A process can use a deleted file while it is open, so reads and writes show nothing."""
+        try:
+            missing = self._live_files().difference(os.listdir(self.path))
+            if missing:  # RocksDB itself may have replaced them since they were listed
+                missing &= self._live_files()
+        except FileNotFoundError, NotADirectoryError:
+            return self.path / "CURRENT"
+        return self.path / min(missing) if missing else None
+
+    def _live_files(self) -> set[str]:
+        manifest = os.fsdecode((self.path / "CURRENT").read_bytes()).strip()
+        return {manifest, *(table["name"].lstrip("/") for table in self._db.live_files())} - {""}
 
     def close(self) -> None:
         """Flush the buffers and release the directory; end all scans before."""
@@ -452,6 +436,16 @@ class RocksStore:
         except Exception as error:
             raise self._fail(error) from error
 
+    @contextmanager
+    def _guarded(self) -> Iterator[None]:
+        """Repeat an earlier failure, or record a new one. Frequent calls do this inline."""
+        if self._failure is not None:
+            raise self._repeat_error()
+        try:
+            yield
+        except Exception as error:
+            raise self._fail(error) from error
+
     def _fail(self, error: Exception) -> StoreError:
         # Two threads may fail at the same time; later calls raise the first failure.
         failure = store_error(error, self.path)
@@ -526,8 +520,7 @@ def _closed_view_error() -> StoreError:
 
 
 def _space_left(path: Path) -> str:
-    disk = os.statvfs(path)
-    free_bytes = disk.f_bavail * disk.f_frsize
+    free_bytes = shutil.disk_usage(path).free
     if free_bytes < 2 * WRITE_BUFFER_BYTES:
         return f"No space left on device for a table: {free_bytes} bytes free"
     return "a table could not be written in the background; see RocksDB's LOG file for the cause"
@@ -535,7 +528,5 @@ def _space_left(path: Path) -> str:
 
 def _ignore_errors(act: Callable[[], None]) -> None:
     # Closing also flushes, and that fails again after a failure that was already reported.
-    try:
+    with suppress(Exception):
         act()
-    except Exception:  # noqa: BLE001
-        return

@@ -14,9 +14,17 @@ from rocksdict import (
     Options,
 )
 
+from raycons.config import MIB
 from raycons.runtime.store.contract import Space
 
-MIB = 1024 * 1024
+FAMILIES = {
+    Space.META: "default",
+    Space.LOG: "log",
+    Space.CURRENT: "current",
+    Space.HISTORY: "history",
+}
+POSITION_FAMILY = "wal"  # says how much of the write-ahead log the others hold
+
 BLOCK_CACHE_BYTES = 16 * MIB  # shared by all families; also holds indexes and filters
 # An opening after a crash replays the content of the buffers. When one is full, all are flushed.
 WRITE_BUFFER_BYTES = 16 * MIB
@@ -58,12 +66,17 @@ def open_files(tables: int) -> int:
     return ALL_FILES if affordable else OPEN_FILES
 
 
-def family_options(
-    space: Space, cache: Cache, *, create: bool, buffer_bytes: int = WRITE_BUFFER_BYTES
-) -> Options:
-    """The options of one family; those of META, the default family, also apply to the whole
-    database.
-    """
+def all_options(*, create: bool, buffer_bytes: int = WRITE_BUFFER_BYTES) -> dict[str, Options]:
+    """The options of each family. Those of the default one also apply to the whole database."""
+    cache, names = Cache(BLOCK_CACHE_BYTES), (*FAMILIES.values(), POSITION_FAMILY)
+    options = {name: _common_options(create, buffer_bytes) for name in names}
+    for space, name in FAMILIES.items():
+        _set_table_options(options[name], space, cache)
+    _set_database_options(options[FAMILIES[Space.META]])
+    return options
+
+
+def _set_table_options(options: Options, space: Space, cache: Cache) -> None:
     tables = BlockBasedOptions()
     tables.set_block_cache(cache)
     tables.set_cache_index_and_filter_blocks(True)
@@ -74,7 +87,6 @@ def family_options(
     tables.set_partition_filters(True)
     tables.set_pin_top_level_index_and_filter(True)
     tables.set_pin_l0_filter_and_index_blocks_in_cache(True)
-    options = common_options(create=create, buffer_bytes=buffer_bytes)
     if space in (Space.CURRENT, Space.HISTORY):
         tables.set_bloom_filter(10, False)  # most new keys are looked up before they are written
         options.set_compression_type(DBCompressionType.lz4())
@@ -86,13 +98,9 @@ def family_options(
     if space is Space.LOG:
         tables.set_block_size(LOG_BLOCK_BYTES)
     options.set_block_based_table_factory(tables)
-    if space is Space.META:
-        _set_database_options(options)
-    return options
 
 
-def common_options(*, create: bool, buffer_bytes: int = WRITE_BUFFER_BYTES) -> Options:
-    """The options that all families share."""
+def _common_options(create: bool, buffer_bytes: int) -> Options:
     options = Options(raw_mode=True)
     options.create_if_missing(create)
     options.create_missing_column_families(create)

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from raycons.config import MIB
 from raycons.runtime.store import garbage
 from raycons.runtime.store.contract import Batch, Space
 from raycons.runtime.store.rocks import RocksStore
-from raycons.runtime.store.tuning import MIB
 
 VALUE_BYTES = 100_000
 

@@ -7,11 +7,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from raycons.config import MIB
 from raycons.runtime.member.storage.state import WriteBehindState
 from raycons.runtime.state_machines.contract import Table
 from raycons.runtime.store import garbage
 from raycons.runtime.store.rocks import RocksStore
-from raycons.runtime.store.tuning import MIB
 
 VALUE_BYTES = MIB // 16
 
