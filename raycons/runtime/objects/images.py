@@ -29,7 +29,8 @@ from raycons.runtime.objects.determinism.variables import MAKE_FUNCTION, Variabl
 from raycons.runtime.objects.digests import ATOMS, content_digest, fields_of
 from raycons.runtime.objects.running.timers import Stored
 from raycons.runtime.objects.saving.threads import is_array, is_mapped
-from raycons.runtime.serialization.round_trip import innermost_failing
+from raycons.runtime.serialization.pickles import DeferredCall
+from raycons.runtime.serialization.round_trip import innermost_failing, raises
 from raycons.runtime.serialization.type_hints import is_definition
 from raycons.runtime.state_machines.kv.objects import ClassInfo
 from raycons.runtime.user_code.by_value import PROTOCOL
@@ -261,14 +262,8 @@ class ImagePickler(names.ValuePickler):
                 }
                 pickled = pickled | added
                 if added:
-                    reduced = (
-                        make,
-                        arguments,
-                        (state, added),
-                        items,
-                        pairs,
-                        _set_state_and_attributes,
-                    )
+                    both = state, added
+                    reduced = make, arguments, both, items, pairs, _set_state_and_attributes
             self._sample(value, vars(value).keys() - private if adds else mentioned, pickled)
             return reduced
 
@@ -303,15 +298,8 @@ def _with_shared_globals(reduced: Any, key: str | None) -> Any:
     if key is None or getattr(make, "__name__", "") != MAKE_FUNCTION:
         return reduced
     code, _, *others = arguments
-    return make, (code, _Namespace(key), *others), (state[0], state[1] | {"__globals__": {}}), *rest
-
-
-class _Namespace:
-    def __init__(self, key: str) -> None:
-        self.key = key
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return classes._namespace, (self.key,)
+    shared = DeferredCall(classes._namespace, key)
+    return make, (code, shared, *others), (state[0], state[1] | {"__globals__": {}}), *rest
 
 
 # Stored pickles have the names of the next two functions.
@@ -369,16 +357,7 @@ def failing_part(value: Any, attempt: Callable[[Any], object]) -> str:
 
 def failing(attempt: Callable[[Any], object]) -> Callable[[Any], bool]:
     """A test whether `attempt` raises for a value."""
-
-    def fails(part: Any) -> bool:
-        try:
-            if type(part) not in ATOMS:
-                attempt(part)
-        except Exception:  # noqa: BLE001  a user's class may raise anything
-            return True
-        return False
-
-    return fails
+    return lambda part: type(part) not in ATOMS and raises(attempt, part)
 
 
 class _Buffer(io.BytesIO):

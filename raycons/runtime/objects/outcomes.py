@@ -4,8 +4,9 @@ import contextlib
 import pickle
 import sys
 from collections.abc import Iterator
+from functools import partial
 from itertools import chain
-from types import FrameType
+from traceback import walk_stack
 from typing import Any
 
 from raycons.errors import BadArgument, BadValueType, ResultGone
@@ -14,7 +15,7 @@ from raycons.runtime.objects.code.bundles import MemberClasses, dumps_for_member
 from raycons.runtime.ray_internals.objects import received_classes
 from raycons.runtime.serialization.classes import find_class
 from raycons.runtime.serialization.origins import module_of
-from raycons.runtime.serialization.round_trip import innermost_failing
+from raycons.runtime.serialization.round_trip import innermost_failing, raises
 from raycons.runtime.state_machines.kv.objects import CallOutcome, Status
 from raycons.runtime.user_code.by_value import PROTOCOL
 
@@ -49,10 +50,8 @@ def _received(module: str, qualname: str) -> type | None:
 
 
 def _in_stack(name: str) -> Iterator[Any]:
-    frame: FrameType | None = sys._getframe()
-    while frame is not None:
+    for frame, _ in walk_stack(sys._getframe()):
         yield (frame.f_locals if name in frame.f_code.co_freevars else frame.f_globals).get(name)
-        frame = frame.f_back
 
 
 def _latest_first() -> Iterator[Any]:
@@ -81,12 +80,7 @@ def encode_arguments(
     try:
         return dumps_for_members(arguments, members, imports)
     except Exception as error:
-
-        def is_unpicklable(part: Any) -> bool:
-            with contextlib.suppress(Exception):
-                return not dumps_for_members(part, members)
-            return True
-
+        is_unpicklable = partial(raises, partial(dumps_for_members, members=members))
         place = innermost_failing(arguments, is_unpicklable)[0].removeprefix("value")
         raise BadValueType(
             f"argument {place} of {method} cannot be pickled: {error}; nothing was sent"

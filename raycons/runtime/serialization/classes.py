@@ -32,10 +32,8 @@ def needs_definition(kind: type) -> bool:
     module = module_of(kind)
     if module == MAIN:
         return True
-    return (
-        bool(kind.__flags__ & _HEAP_TYPE)
-        and _resolve_qualname(module, kind.__qualname__) is not kind
-    )
+    is_python = bool(kind.__flags__ & _HEAP_TYPE)
+    return is_python and resolve_qualname(module, kind.__qualname__) is not kind
 
 
 def find_class(module: str, name: str, file: str = "") -> Any:
@@ -51,7 +49,7 @@ def _find_in(places: list[str], name: str) -> Any:
     if known is not None and module_of(known) in places:
         return known
     return next(
-        (found for place in places if (found := _resolve_qualname(place, name)) is not None), None
+        (found for place in places if (found := resolve_qualname(place, name)) is not None), None
     )
 
 
@@ -71,7 +69,7 @@ def local_class_for(copy: type, file: str) -> type:
         return copy
     # If Ray has imported the main program's file as a module, `find_class` may know that one's
     # classes.
-    found = _resolve_qualname(MAIN, name) or find_class(MAIN, name, file)
+    found = resolve_qualname(MAIN, name) or find_class(MAIN, name, file)
     return found if isinstance(found, type) and found.__name__ == copy.__name__ else copy
 
 
@@ -210,7 +208,7 @@ def _is_main_program_file(module: str) -> bool:
     return module not in sys.modules and is_file_of(module, main_program_file())
 
 
-def _resolve_qualname(module: str, name: str) -> Any:
+def resolve_qualname(module: str, name: str) -> Any:
     """What an imported module has under this qualified name, or None."""
     found: Any = sys.modules.get(module)
     for part in name.split("."):

@@ -24,6 +24,7 @@ releases could store.
 
 import math
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Literal, Protocol, overload
 
 import msgspec
@@ -35,6 +36,7 @@ from raycons.runtime.serialization.round_trip import (
     first_difference,
     first_non_utc_time,
     innermost_failing,
+    raises,
 )
 from raycons.util.formatting import brief
 from raycons.util.nesting import (
@@ -139,18 +141,11 @@ class FunctionCodec[V]:
                 f"codec {self.name!r} cannot encode the value: it is nested too deeply, or contains"
                 " itself"
             )
-        place, part = innermost_failing(value, self._fails)
+        place, part = innermost_failing(value, partial(raises, self._encode))
         reason = str(error).partition(" when `order`")[0]  # a setting that users cannot change
         return BadValueType(
             f"codec {self.name!r} cannot encode {place}, {describe_value(part)}: {reason}"
         )
-
-    def _fails(self, value: object) -> bool:
-        try:
-            self._encode(value)
-        except Exception:  # noqa: BLE001  a foreign encoder may raise anything
-            return True
-        return False
 
 
 class PickleCodec(FunctionCodec[Any]):
@@ -266,9 +261,8 @@ def msgpack(type: Any = Any) -> ValueCodec[Any]:
     # Sort the keys, because equal dicts can have different insertion orders.
     encoder = msgspec.msgpack.Encoder(order="deterministic")
     decoder: msgspec.msgpack.Decoder[Any] = msgspec.msgpack.Decoder(type)
-    codec = MessagePackCodec(
-        "msgpack", encoder.encode, decoder.decode, _preserved_types(type, _MSGPACK_TYPES)
-    )
+    kept = _MSGPACK_TYPES if type is Any else frozenset()
+    codec = MessagePackCodec("msgpack", encoder.encode, decoder.decode, kept)
     codec.remade = msgpack, (type,)
     return codec
 
@@ -281,16 +275,10 @@ def json(type: Any = Any) -> ValueCodec[Any]:
     """The codec for JSON; with a `type`, it decodes to this type and checks it."""
     encoder = msgspec.json.Encoder(order="deterministic")
     decoder: msgspec.json.Decoder[Any] = msgspec.json.Decoder(type)
-    codec = LosslessCodec(
-        "json", encoder.encode, decoder.decode, _preserved_types(type, _JSON_TYPES)
-    )
+    kept = _JSON_TYPES if type is Any else frozenset()
+    codec = LosslessCodec("json", encoder.encode, decoder.decode, kept)
     codec.remade = json, (type,)
     return codec
-
-
-def _preserved_types(type: Any, types: frozenset[type]) -> frozenset[type]:
-    """Those of `types` that a decoder for `type` never changes."""
-    return types if type is Any else frozenset()
 
 
 def pickled() -> ValueCodec[Any]:

@@ -99,7 +99,7 @@ def dumps_with_references(value: Any, most_bytes: float = math.inf) -> bytes:
     Raises PickleTooLong for more than `most_bytes`, before it has copied a large value.
     """
     file = _LimitedBuffer(most_bytes)
-    data: bytes = _pickler(cloud_pickler())(file, {}).dumps(value)
+    data: bytes = _pickler(cloud_pickler())(file).dumps(value)
     return data
 
 
@@ -116,6 +116,16 @@ def dumps_by_name(value: Any, most_bytes: int) -> bytes:
 def dumps_by_value(value: Any) -> bytes:
     """The value's bytes, with the definitions of classes and functions of the main program."""
     return with_python_version(_by_value(value))
+
+
+class DeferredCall:
+    """Its pickle loads as the result of a call."""
+
+    def __init__(self, function: Callable[..., Any], *arguments: Any) -> None:
+        self._reduced = function, arguments
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return self._reduced
 
 
 class ByValue:
@@ -188,9 +198,7 @@ def _with_definitions(
     value: Any, definitions: Definitions | None = None, reduce: Reducer | None = None
 ) -> bytes:
     kind = _pickler(cloud_pickler(), reject_reference)
-    data: bytes = kind(io.BytesIO(), {} if definitions is None else definitions, reduce).dumps(
-        value
-    )
+    data: bytes = kind(io.BytesIO(), definitions, reduce).dumps(value)
     return data
 
 
@@ -198,21 +206,18 @@ def _with_definitions(
 def _pickler(base: Any, check: Callable[[Any], None] | None = None) -> Any:
     class Pickler(base):  # type: ignore[misc]
         def __init__(
-            self, file: io.BytesIO, definitions: Definitions, reduce: Reducer | None = None
+            self, file: io.BytesIO, known: Definitions | None = None, reduce: Reducer | None = None
         ) -> None:
             super().__init__(file)
             self.file = file
-            self.definitions = definitions
+            self.definitions = {} if known is None else known
             self.reduce = reduce
             self.has_bytecode = False  # besides that in definitions, which have their own marks
 
         def dumps(self, value: Any) -> bytes:
             self.dump(value)
-            return (
-                with_python_version(self.file.getvalue())
-                if self.has_bytecode
-                else self.file.getvalue()
-            )
+            data = self.file.getvalue()
+            return with_python_version(data) if self.has_bytecode else data
 
         def reducer_override(self, part: Any) -> Any:
             if self.reduce is not None and (own := self.reduce(part)) is not NotImplemented:
@@ -225,10 +230,8 @@ def _pickler(base: Any, check: Callable[[Any], None] | None = None) -> Any:
                 definition = self.definitions[part]
                 if module != MAIN:
                     return _class_named, (f"{module}:{name}", definition)
-                return _class_named, (
-                    name,
-                    definition + _FILE + classes.main_program_file().encode(),
-                )
+                file = _FILE + classes.main_program_file().encode()
+                return _class_named, (name, definition + file)
             if check is not None:
                 check(part)
             reduced = views.reduce_view(part)

@@ -55,6 +55,15 @@ def first_non_utc_time(value: object) -> str | None:
     return None
 
 
+def raises(attempt: Callable[[Any], object], value: object) -> bool:
+    """Whether `attempt(value)` raises."""
+    try:
+        attempt(value)
+    except Exception:  # noqa: BLE001  a user's class or encoder may raise anything
+        return True
+    return False
+
+
 def innermost_failing(value: object, fails: Callable[[object], bool]) -> tuple[str, object]:
     """The smallest part of `value` that still fails, with its place.
 
@@ -62,13 +71,11 @@ def innermost_failing(value: object, fails: Callable[[object], bool]) -> tuple[s
     ('value["a"][1]', 'x')
     """
     place, seen = "value", {id(value)}  # a value may contain itself
-    while len(seen) <= _MAX_STEPS and (
-        failing := next(
-            ((step, part) for step, part in parts(value) if id(part) not in seen and fails(part)),
-            None,
-        )
-    ):
-        step, value = failing
+    while len(seen) <= _MAX_STEPS:
+        failing = ((at, part) for at, part in parts(value) if id(part) not in seen and fails(part))
+        if (found := next(failing, None)) is None:
+            break
+        step, value = found
         place += step
         seen.add(id(value))
     return place, value

@@ -15,7 +15,8 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property
 from pathlib import PurePath
-from types import CodeType, FrameType, FunctionType, ModuleType
+from traceback import walk_stack
+from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from raycons.runtime.serialization.classes import needs_definition
@@ -242,12 +243,10 @@ def _is_plain(value: Any, depth: int = 0) -> bool:
 def _running_code() -> Iterator[tuple[CodeType, dict[str, Any], Mapping[str, Any]]]:
     """The program's code that has led to this call, with its global and local variables."""
     frames = sys._current_frames()
-    for thread in {threading.get_ident(), threading.main_thread().ident or 0}:
-        frame: FrameType | None = frames.get(thread)
-        while frame is not None:
+    for thread in {threading.get_ident(), threading.main_thread().ident or 0} & frames.keys():
+        for frame, _ in walk_stack(frames[thread]):
             if _is_of_program(frame.f_globals):
                 yield frame.f_code, frame.f_globals, frame.f_locals
-            frame = frame.f_back
     main = vars(sys.modules[MAIN])
     cells = main.get("_ih")  # IPython's history
     for cell in cells if isinstance(cells, list) else ():

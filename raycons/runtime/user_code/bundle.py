@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any
 
 from raycons.runtime.serialization.origins import MAIN
+from raycons.runtime.serialization.pickles import DeferredCall
 from raycons.runtime.user_code.by_value import CodePickler, in_modules
 from raycons.runtime.user_code.fingerprint import fingerprint
 from raycons.runtime.user_code.imports import imported_modules
@@ -60,7 +61,7 @@ def dumps_bundle(value: Any, code: Any, modules: Collection[str]) -> bytes:
     if not texts:
         return pickled
     assignments = [it for it in take_snapshot(code).contents.assignments if it.module in texts]
-    return pickle.dumps(_Bundle(dict(stored_modules(texts)), assignments, pickled))
+    return pickle.dumps(DeferredCall(_load, dict(stored_modules(texts)), assignments, pickled))
 
 
 def _dumps(value: Any, is_by_value: Callable[[str], bool]) -> tuple[bytes, set[str]]:
@@ -74,16 +75,6 @@ def _namesakes() -> set[str]:
     """The names under which this process has imported more than one module."""
     specs = filter(None, map(loaded_spec, sys.modules.keys() - {MAIN}))
     return {spec.name for spec in specs if loaded_spec(spec.name) is not spec}
-
-
-class _Bundle:
-    """Loads as the result of `_load`."""
-
-    def __init__(self, *arguments: Any) -> None:
-        self._arguments = arguments
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return _load, self._arguments
 
 
 def _load(

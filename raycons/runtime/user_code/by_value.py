@@ -17,7 +17,9 @@ from typing import Any
 import cloudpickle  # type: ignore[import-untyped]
 
 from raycons.runtime.serialization import type_hints
+from raycons.runtime.serialization.classes import resolve_qualname
 from raycons.runtime.serialization.origins import MAIN, module_of
+from raycons.runtime.serialization.pickles import DeferredCall
 from raycons.util import thread_locks
 
 PROTOCOL = 5
@@ -72,7 +74,7 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
         """Reduce a class, a function or a module."""
         name, is_own = _module_name(part), self._by_value(part)
         if isinstance(part, CACHED_FUNCTION) and (is_own or name == MAIN):
-            cache = _Call(functools.partial(functools.lru_cache, **part.cache_parameters()))
+            cache = DeferredCall(functools.partial(functools.lru_cache, **part.cache_parameters()))
             return operator.call, (cache, part.__wrapped__)
         with _pickled_by_value(name) if is_own else contextlib.nullcontext():
             if isinstance(part, ModuleType):
@@ -95,15 +97,8 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
 
     def _reduce_function(self, function: Any) -> Any:
         if function.__code__ is _DISPATCHER:  # its cache has weak references
-            overloads = dict(function.registry)
-            return (
-                functools.singledispatch,
-                (function.__wrapped__,),
-                overloads,
-                None,
-                None,
-                _register,
-            )
+            default, overloads = function.__wrapped__, dict(function.registry)
+            return functools.singledispatch, (default,), overloads, None, None, _register
         return super().reducer_override(type_hints.with_annotations(function))
 
     def _reduce_named_type(self, part: Any) -> Any:
@@ -112,10 +107,7 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
 
     def _is_copied(self, part: Any, name: str) -> bool:
         module = module_of(part)
-        found: Any = sys.modules.get(module)
-        for attribute in name.split("."):
-            found = getattr(found, attribute, None)
-        return found is not part or module == MAIN or self._by_value(part)
+        return resolve_qualname(module, name) is not part or module == MAIN or self._by_value(part)
 
 
 def _complete_class(kind: type, arguments: tuple[Any, ...], attributes: dict[str, Any]) -> None:
@@ -126,16 +118,6 @@ def _complete_class(kind: type, arguments: tuple[Any, ...], attributes: dict[str
             attributes.pop(name, None)
     elif vars(kind).get("__slots__"):
         arguments[3]["__slots__"] = kind.__slots__  # type: ignore[attr-defined]
-
-
-class _Call:
-    """Loads as the result of a function."""
-
-    def __init__(self, function: Callable[[], Any]) -> None:
-        self._function = function
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return self._function, ()
 
 
 def _reduce_bytecode(code: CodeType) -> tuple[Any, ...]:

@@ -66,6 +66,14 @@ def analyze_code(code: CodeType) -> CodeAnalysis:
     )
 
 
+def with_nested(code: CodeType) -> Iterator[CodeType]:
+    """Some code, and that of all functions and classes inside it."""
+    yield code
+    for each in code.co_consts:
+        if isinstance(each, CodeType):
+            yield from with_nested(each)
+
+
 def _instructions(code: CodeType, steps: Sequence[dis.Instruction]) -> tuple[Any, ...]:
     count = code.co_argcount + code.co_kwonlyargcount
     found: list[Any] = [code.co_varnames[:count], code.co_flags & (CO_VARARGS | CO_VARKEYWORDS)]

@@ -11,7 +11,7 @@ from raycons.runtime.serialization.origins import MAIN
 from raycons.runtime.user_code.contents import is_instance
 from raycons.runtime.user_code.fingerprint import Hasher
 from raycons.runtime.user_code.imports import IMPORT_FUNCTIONS, absolute_names
-from raycons.runtime.user_code.instructions import analyze_code
+from raycons.runtime.user_code.instructions import analyze_code, with_nested
 from raycons.runtime.user_code.module_text import loaded_spec
 from raycons.runtime.user_code.program import is_user_module
 from raycons.runtime.user_code.side_effects import SideEffects, values_read, variables_of
@@ -107,8 +107,4 @@ class Tracer(Hasher):
 
 
 def _strings(code: CodeType) -> Iterator[str]:
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _strings(constant)
-        elif isinstance(constant, str):
-            yield constant
+    return (it for each in with_nested(code) for it in each.co_consts if isinstance(it, str))

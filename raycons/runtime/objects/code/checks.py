@@ -4,8 +4,6 @@ import dis
 import inspect
 import io
 import pickle
-from collections.abc import Iterator
-from types import CodeType
 from typing import Any
 
 from raycons.errors import BadArgument
@@ -15,7 +13,9 @@ from raycons.runtime.objects.code.bundles import BundlePickler, MemberClasses, d
 from raycons.runtime.objects.conditions import DECORATOR_MARK
 from raycons.runtime.serialization import type_hints
 from raycons.runtime.serialization.origins import MAIN
+from raycons.runtime.serialization.round_trip import raises
 from raycons.runtime.user_code.imports import imported_modules
+from raycons.runtime.user_code.instructions import with_nested
 from raycons.runtime.user_code.program import can_be_copied, package_of
 
 
@@ -90,7 +90,7 @@ def check_imports(found: list[Any]) -> None:
         (each.__qualname__, code)
         for each in found
         if not isinstance(each, type)
-        for code in _with_nested(each.__code__)
+        for code in with_nested(each.__code__)
     ]
     used = {name for _, code in functions for name in code.co_names}
     for name, code in functions:
@@ -106,13 +106,6 @@ def check_imports(found: list[Any]) -> None:
                     "members don't have your program's files: move the import to the top of the "
                     "file, so that they get a copy"
                 )
-
-
-def _with_nested(code: CodeType) -> Iterator[CodeType]:
-    yield code
-    for each in code.co_consts:
-        if isinstance(each, CodeType):
-            yield from _with_nested(each)
 
 
 class _WithoutProgram(pickle.Unpickler):
@@ -135,11 +128,9 @@ def _unpicklable_name(code: list[Any]) -> str:
             used = each.__globals__.keys() & each.__code__.co_names
             named = {f"the global {name}": each.__globals__[name] for name in used}
         for name, part in named.items():
-            if not (callable(part) or inspect.ismodule(part) or "._" in name):
-                try:
-                    dumps_for_members(part, MemberClasses())
-                except Exception:  # noqa: BLE001  a user's class may raise anything
-                    return name
+            is_data = not (callable(part) or inspect.ismodule(part) or "._" in name)
+            if is_data and raises(lambda it: dumps_for_members(it, MemberClasses()), part):
+                return name
     return "something that it uses"
 
 

@@ -22,7 +22,12 @@ from raycons.config import MIB
 from raycons.errors import BadArgument
 from raycons.runtime.objects.classes import ClassTable, _named
 from raycons.runtime.objects.code import checks
-from raycons.runtime.objects.code.bundles import BundlePickler, Manifest, manifest_of
+from raycons.runtime.objects.code.bundles import (
+    BundlePickler,
+    Manifest,
+    is_program_class,
+    manifest_of,
+)
 from raycons.runtime.objects.code.member_code import MemberCode, decimal_settings
 from raycons.runtime.objects.code.packages import files_digest
 from raycons.runtime.objects.images import ImagePickler, failing_part
@@ -98,9 +103,7 @@ class Definition:
         self.imported = self.imported_digest = ""  # as in the `Manifest`
         self._copied: tuple[str, ...] = ()
         package = package_of(module_of(kind))
-        if may_be_missing(package) and not (
-            can_be_copied(kind.__module__) or needs_definition(kind)
-        ):
+        if may_be_missing(package) and not is_program_class(kind):
             with contextlib.suppress(BadArgument):
                 self._copied = (package,)
                 self.first = self.for_members()
@@ -289,16 +292,11 @@ def _annotated(code: Iterable[Any]) -> Iterator[tuple[str, Any]]:
         hints = vars(kind).get("__annotations__") or lazy_annotations(kind)
         for name in re.findall(r"\w+", repr([*hints.values()]) if type(hints) is dict else ""):
             value = variables.get(name)
-            if value is not None and not (
-                inspect.ismodule(value) and can_be_copied(value.__name__)
-            ):
-                yield f"{module_of(kind)}:{name}", value
-                if (
-                    isinstance(value, type)
-                    and can_be_copied(value.__module__)
-                    and value not in kinds
-                ):
-                    kinds.append(value)
+            if value is None or (inspect.ismodule(value) and can_be_copied(value.__name__)):
+                continue
+            yield f"{module_of(kind)}:{name}", value
+            if isinstance(value, type) and can_be_copied(value.__module__) and value not in kinds:
+                kinds.append(value)
 
 
 def _present(keys: Iterable[str], file: str) -> Iterator[tuple[str, Any]]:

@@ -34,10 +34,8 @@ def unpickle(
     Ordering needs Python's slow unpickler. So the fast one first finds out whether there is a set,
     unless the pickle `defines_code`, which must happen only once.
     """
-    fast, is_slow = (
-        _Unpickler(_Reader(data), fix_imports=False),
-        iterators.may_contain_iterator(data),
-    )
+    fast = _Unpickler(_Reader(data), fix_imports=False)
+    is_slow = iterators.may_contain_iterator(data)
     fast.replace, fast.orders_sets = replace, orders_sets
     may_have_set = orders_sets and sets.may_contain_set(data)
     with table.reading():

@@ -49,11 +49,8 @@ class Variables:
         for key, namespace in self.namespaces.items():
             module, _, number = key.partition(":")
             for name, value in namespace.items():
-                if (
-                    type(value) is FunctionType
-                    and value.__closure__
-                    and (cells := _Nonlocals(value))
-                ):
+                is_closure = type(value) is FunctionType and value.__closure__
+                if is_closure and (cells := _Nonlocals(value)):
                     self.closures.setdefault(f"{module}:{name}(){number}", cells)
 
     def assigned_with(self, names: set[str]) -> set[str]:

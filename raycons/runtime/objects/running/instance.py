@@ -418,11 +418,8 @@ class Instance:
         """The keys of the classes in the table, and of all code that the object refers to."""
         search = images.ImagePickler(NullFile(), self.table, None, self.value, completes=False)
         with self.table.running(only_reads=True):
-            for part in (
-                *self.table.changed_attributes()[0].values(),
-                self.value,
-                self.timers.stored(),
-            ):
+            changed, _ = self.table.changed_attributes()
+            for part in (*changed.values(), self.value, self.timers.stored()):
                 with contextlib.suppress(Exception):  # an upgrade may repair it
                     search.dump(part)
         return tuple(sorted({*self.table.by_key, *search.names}))

@@ -141,7 +141,7 @@ class LocalCopy:
             raise
         match operation:
             case Checkpoint(after) if after in (self.checkpoints.latest, -1):
-                self._take_checkpoint(record, is_replay=is_replay)
+                self._take_checkpoint(record, is_forced=after < 0, is_replay=is_replay)
             case Digests():
                 self.comparison.published(operation)
             case Results():
@@ -260,7 +260,7 @@ class LocalCopy:
 
     # --- snapshots and comparisons ----------------------------------------------------------------
 
-    def _take_checkpoint(self, record: Record, *, is_replay: bool) -> None:
+    def _take_checkpoint(self, record: Record, *, is_forced: bool, is_replay: bool) -> None:
         """A member that is replaying, backing off, or busy with a snapshot, leaves this one out."""
         self.checkpoints.latest, instance = record.id, self.instance
         if instance is None:
@@ -269,10 +269,7 @@ class LocalCopy:
         self.comparison.note_checkpoint(record.id)
         if not (is_replay or self.adoption.is_due):  # a snapshot does not say that one is due
             self.collect()
-            schedule, is_forced = (
-                self.checkpoints.schedule,
-                cast(Checkpoint, record.operations[0]).after < 0,
-            )
+            schedule = self.checkpoints.schedule
             backs_off = schedule.backoff_s and not (is_forced or schedule.is_due(record.time_us))
             if not (self.checkpoints.is_busy or backs_off):
                 self.checkpoints.start(instance, record.time_us, results)

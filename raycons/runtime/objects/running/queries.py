@@ -125,14 +125,10 @@ class Queries:
     def _run_together(self, queries: Any) -> list[CallOutcome]:
         """The usual case, in which the queries share the setup and the check for changes."""
         copy, comparison = self._copy, self._copy.comparison
-        if (
-            self._is_careful
-            or not self._may_answer()
-            or comparison.is_stopped
-            or comparison.differs
-        ):
+        if self._is_careful or not self._may_answer() or copy.instance is None:
             return []
-        return [] if copy.instance is None else self._run(queries, copy.instance)
+        is_refused = comparison.is_stopped or comparison.differs
+        return [] if is_refused else self._run(queries, copy.instance)
 
     def _answer_all(self, queries: Sequence[AnyQuery], known: Outcomes) -> bytes:
         results: list[Any] = []

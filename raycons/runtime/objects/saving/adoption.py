@@ -97,7 +97,7 @@ class Adoption:
     def _next_part(self, instance: Instance, time_us: int) -> CopyPart | None:
         checkpoints, number = self._checkpoints, len(self._parts)
         if checkpoints.offered is None and not checkpoints.is_busy:
-            checkpoints.offer(instance, time_us)
+            checkpoints.begin(instance, time_us, for_adoption=True)
         if (pieces := checkpoints.offered) is None:
             is_due = self._host.now() > self._heard_at + HEARTBEAT_S
             return CopyPart(self._own, number) if is_due else None

@@ -58,27 +58,17 @@ class Checkpoints:
     def start(self, instance: Instance, time_us: int, results: dict[str, int] | None) -> None:
         """Begin a snapshot at the latest checkpoint. `results` are the digests of the methods."""
         self._results, self._queries, self.queried = results, self.queried, set()
-        self._begin(instance, time_us)
-
-    def offer(self, instance: Instance, time_us: int) -> None:
-        """Begin a snapshot for `offered`."""
-        self._begin(instance, time_us, for_adoption=True)
+        self.begin(instance, time_us)
 
     def take_writing_queries(self) -> set[str]:
         """The queries since the last checkpoint, if they have changed the object."""
         writing, self._writing = self._writing, set()
         return writing
 
-    def _begin(self, instance: Instance, time_us: int, *, for_adoption: bool = False) -> None:
+    def begin(self, instance: Instance, time_us: int, *, for_adoption: bool = False) -> None:
+        """Begin a job. One that is `for_adoption` fills `offered`."""
         recorded, self._began_us = self.comparison.recorded, time_us
-        job = SnapshotJob(
-            instance,
-            self.latest,
-            recorded,
-            self._host,
-            by_name=self.by_name,
-            for_adoption=for_adoption,
-        )
+        job = SnapshotJob(instance, self.latest, recorded, self._host, self.by_name, for_adoption)
         self.schedule.start(job, time_us)
 
     def collect(self, instance: Instance | None, changed: int) -> bool:
@@ -95,7 +85,7 @@ class Checkpoints:
             return True
         if job.findings.needs_thread:
             if instance is not None and changed <= job.checkpoint == self.latest:
-                self._begin(instance, self._began_us)  # an idle cluster has no next checkpoint
+                self.begin(instance, self._began_us)  # an idle cluster has no next checkpoint
             return False
         own, fields = comparison.own, job.findings.digests.fields
         if job.version != comparison.found.version:

@@ -13,6 +13,7 @@ later, even if the object has not changed.
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import partial
 
 import msgspec
@@ -59,32 +60,26 @@ class Findings(msgspec.Struct):
     needs_thread: str = ""  # why a child cannot take it; if so, the other fields mean nothing
 
 
+@dataclass(eq=False)
 class SnapshotJob:
     """One snapshot in the making. Only `is_reading` may be read before `is_done` returns True."""
 
-    def __init__(
-        self,
-        instance: Instance,
-        checkpoint: int,
-        divergence: Divergence,
-        host: Host,
-        *,
-        by_name: bool,
-        for_adoption: bool = False,
-    ) -> None:
+    _instance: Instance
+    checkpoint: int
+    _divergence: Divergence
+    _host: Host
+    by_name: bool
+    for_adoption: bool
+
+    def __post_init__(self) -> None:
         self.is_reading = False  # the object, which must not change meanwhile
-        self.checkpoint = checkpoint
-        self.version = instance.info.version
-        self.by_name, self.for_adoption = by_name, for_adoption
+        self.version = self._instance.info.version
         self.pieces: list[bytes] = []  # of the encoded `Snapshot`; none if there is a problem
         self.findings = Findings()
         self.pause_s = self.duration_s = self.work_s = 0.0
         self.peak_bytes = 0  # of the child
         self.lacks_memory = False
-        self._instance = instance
-        self._divergence = divergence
-        self._host = host
-        self._began = host.now()
+        self._began = self._host.now()
         self._is_done = False
         self._child: Child | None = None
         self._read: tuple[Image, Dump] | None = None
