@@ -100,7 +100,6 @@ class ObjectMachine(JournalingMachine):
 
     @property
     def instance(self) -> Instance | None:
-        """That of the copy."""
         return self.copy.instance
 
     def load(self) -> None:

@@ -105,7 +105,6 @@ class Journal:
         return snapshot, [*map(_decode_record, later)]
 
     def append(self, record: Record) -> None:
-        """Add a record."""
         self._ids.append(record.id)
         self._state.put(_CURRENT, _key(_RECORD, record.id), data := _encode(record))
         self.size_bytes += len(data)

@@ -34,6 +34,7 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.errors import BadArgument, StoreCorrupt, StoreError, StoreFormatMismatch, StoreLocked
+from raycons.runtime.store import wal
 from raycons.runtime.store.contract import Batch, Space
 from raycons.runtime.store.failures import as_store_error, store_error
 from raycons.runtime.store.filesystem import check_local_file_system
@@ -47,7 +48,7 @@ from raycons.runtime.store.host import (
 )
 from raycons.runtime.store.incarnations import OWN
 from raycons.runtime.store.permissions import DIRECTORY, FILE, restrict_directory
-from raycons.runtime.store.rocks import RocksStore, preallocate_log
+from raycons.runtime.store.rocks import LOG_DIRECTORY, RocksStore
 
 __all__ = [
     "FoundStore",
@@ -377,7 +378,7 @@ class _FormatOnly(msgspec.Struct):
 
 def _make_database(path: Path, nonce: int) -> None:
     path.mkdir(DIRECTORY)
-    preallocate_log(path)
+    wal.preallocate(path / LOG_DIRECTORY)
     store = RocksStore(path)
     batch = Batch()
     batch.put(Space.META, NONCE_KEY, nonce.to_bytes(8, "big"))

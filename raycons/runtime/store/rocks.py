@@ -459,13 +459,6 @@ class RocksStore:
         return type(failure)(*failure.args)
 
 
-def preallocate_log(path: Path) -> None:
-    """Reserve space for the log of a store that is about to be created in `path`. Raises
-    OSError.
-    """
-    wal.preallocate(path / LOG_DIRECTORY)
-
-
 class RocksView:
     """One iterator for each space, opened together on the loop's thread, positioned when needed."""
 

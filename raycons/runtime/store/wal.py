@@ -83,7 +83,6 @@ class WalRecord(NamedTuple):
     end: int
 
     def operations(self) -> list[Operation]:
-        """The operations of the batch."""
         return _decode(self.payload)
 
 
@@ -188,7 +187,6 @@ class WriteAheadLog:
         return next((segment.path for segment in segments if segment.is_missing()), None)
 
     def close(self) -> None:
-        """Close the files."""
         while self._segments:
             self._segments.pop().close()
         self._mark.close()

@@ -59,7 +59,6 @@ class Mark:
         sync_data(self.descriptor)
 
     def close(self) -> None:
-        """Close the file."""
         descriptor, self.descriptor = self.descriptor, -1
         if descriptor >= 0:
             os.close(descriptor)

@@ -146,8 +146,9 @@ def test_tables_that_cannot_be_written_get_nothing_more(tmp_path: Path) -> None:
         from pathlib import Path
         from raycons.errors import StoreError
         from raycons.runtime.store.contract import Batch, Space
-        from raycons.runtime.store.rocks import RocksStore, preallocate_log
-        preallocate_log(Path(sys.argv[1]))
+        from raycons.runtime.store.rocks import LOG_DIRECTORY, RocksStore
+        from raycons.runtime.store.wal import preallocate
+        preallocate(Path(sys.argv[1], LOG_DIRECTORY))
         store = RocksStore(sys.argv[1])
         limit = 6 * 1024 * 1024  # more than a segment, less than a table
         resource.setrlimit(resource.RLIMIT_FSIZE, (limit, limit))

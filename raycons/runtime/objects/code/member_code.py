@@ -7,20 +7,20 @@ import pickle
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from copy import copy
+from decimal import getcontext, setcontext
 from importlib import import_module
 from pkgutil import resolve_name
 from types import MethodWrapperType, ModuleType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from raycons.runtime.objects.classes import ClassTable
 from raycons.runtime.objects.code import modules
 from raycons.runtime.objects.code.bundles import Manifest, manifest_of
 from raycons.runtime.objects.code.packages import check_package, member_digest
-from raycons.runtime.objects.code.scope import CodeScope
 from raycons.runtime.objects.code.unpickling import needs_ordering, unpickle
 from raycons.runtime.objects.determinism import sets, substitutes
 from raycons.runtime.objects.determinism.references import replace_in_packages
-from raycons.runtime.objects.determinism.sources import Sources
+from raycons.runtime.objects.determinism.sources import Sources, active, switch_zone
 from raycons.runtime.objects.determinism.variables import Variables, is_namespace, is_variable
 from raycons.runtime.objects.digests import ATOMS, content_digest, digest_of, uncached_digest
 from raycons.runtime.objects.names import ValuePickler, find_function
@@ -300,6 +300,51 @@ class MemberCode(ClassTable):
             for key, kind in self.by_key.items()
             for name, value in _attributes_of(kind)
         }
+
+
+class CodeScope:
+    """See `MemberCode.running`. Every entry and query pays for it, so it calls few functions."""
+
+    __slots__ = ("_code", "_only_reads", "_outer", "_prepare", "sources")
+
+    def __init__(
+        self, code: MemberCode, only_reads: bool, prepare: Callable[[Sources], None] | None
+    ) -> None:
+        self._code, self._only_reads, self._prepare = code, only_reads, prepare
+        self.sources = None if only_reads else code.sources
+
+    def __enter__(self) -> None:
+        code, outer_sources = self._code, active.sources
+        sources, rules, outer_rules, zone = code.sources, code.decimal, None, None
+        if sources is not None:
+            substitutes.install()
+            active.sources = self._find_sources
+            if sources.zone:
+                zone = (switch_zone(sources.zone.decode()),)
+        if rules is not None:
+            outer_rules = getcontext()
+            setcontext(rules.copy() if self._only_reads else rules)
+        self._outer = modules.show(code.namespaces), sources, outer_sources, outer_rules, zone
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        namespaces, sources, outer_sources, outer_rules, zone = self._outer
+        if outer_rules is not None:
+            if not self._only_reads:
+                self._code.decimal = getcontext()  # a method may have replaced it
+            setcontext(outer_rules)
+        if sources is not None:
+            active.sources = outer_sources
+            if zone is not None:
+                switch_zone(*zone)
+            substitutes.uninstall()
+        modules.hide(namespaces)
+
+    def _find_sources(self) -> Sources:
+        if self.sources is None:
+            self.sources = cast(Sources, self._code.sources).copy()
+            if self._prepare is not None:
+                self._prepare(self.sources)
+        return self.sources
 
 
 class _ResultPickler(ValuePickler):

@@ -81,7 +81,6 @@ class Timers:
         return [(*it, self._digests[it[1:]]) if it[1:] in self._digests else it for it in stored]
 
     def count_due(self, time_us: int) -> int:
-        """How many are due."""
         return int(self._order.bisect_left((time_us + 1,))) * (time_us >= self.paused_until_us)
 
     def take_due(self, time_us: int) -> Timer | None:

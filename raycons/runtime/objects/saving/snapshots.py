@@ -108,7 +108,6 @@ class SnapshotJob:
             self._child.kill()
 
     def is_done(self) -> bool:
-        """Whether it has ended."""
         if (child := self._child) is not None and child.end is not None:
             self._child, self._is_done = None, True
             self.duration_s = self._host.now() - self._began

@@ -42,8 +42,6 @@ class Attachment(NamedTuple):
 class Attachments:
     """The attachments of all keys."""
 
-    __slots__ = ("_state", "any", "outlast_changes")
-
     def __init__(self, state: State) -> None:
         self._state = state
         self.any = False  # whether there are any; if not, writes need not look for one

@@ -292,7 +292,6 @@ class ClaimOperations:
     # --- the state of claims ----------------------------------------------------------------------
 
     def claim_state(self, asked: GetClaimState) -> ClaimState | Failed:
-        """The current state of a claim."""
         if asked.lease not in self._leases:
             return lease_ended_failure(asked.lease)
         held = self._claims.get((asked.lease, asked.number))

@@ -63,7 +63,6 @@ class ExpiredClaims:
         return len(self._claims)
 
     def load(self) -> None:
-        """Read them from the state."""
         self._claims, self._tokens = SortedDict(), {}
         decode = msgspec.msgpack.Decoder(StoredClaim).decode
         for _, stored in self._state.scan(_CURRENT, _EXPIRED, _AFTER_EXPIRED):

@@ -79,11 +79,9 @@ class ClaimTable:
                 name.waiting[id] = held
 
     def ids(self) -> Iterable[ClaimId]:
-        """The ids of all claims."""
         return self._claims.keys()
 
     def get(self, id: ClaimId) -> StoredClaim | None:
-        """The claim, if it exists."""
         return self._claims.get(id)
 
     def capacity(self, name: bytes) -> int | None:

@@ -42,7 +42,6 @@ class ExpiryClock:
         self._first_term = self._last_term = 0  # in which this process has seen a leader
 
     def load(self) -> None:
-        """Read the record from the state."""
         record = self._state.get(Table.CURRENT, _KEY) or bytes(_RECORD.size)
         self._stopped_us, self._offset_us, self._term = _RECORD.unpack(record)
 

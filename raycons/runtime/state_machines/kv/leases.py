@@ -109,7 +109,6 @@ class LeaseTable:
         self._at_once = 0  # how many keys and claims of leases the command may still end itself
 
     def load(self) -> None:
-        """Read the leases and claims from the state."""
         decode = msgspec.msgpack.Decoder(StoredLease).decode
         rows = self._state.scan(_CURRENT, _LEASE, _AFTER_LEASES)
         self._leases = {int.from_bytes(key[len(_LEASE) :]): decode(row) for key, row in rows}
@@ -151,7 +150,6 @@ class LeaseTable:
         return iter(self._leases)
 
     def grant(self, asked: GrantLease, id: int, time_us: int) -> LeaseGranted | Failed:
-        """Grant a lease."""
         if asked.ttl_us <= 0:
             return invalid_failure(
                 f"a time to live is more than 0, not {asked.ttl_us} microseconds"

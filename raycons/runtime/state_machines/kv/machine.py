@@ -157,7 +157,6 @@ class KeyValueMachine:
         return self._versions.compacted
 
     def load(self) -> None:
-        """Read the counters from the state."""
         self._versions.load()
         self._views.load()
         self._compaction.load()
@@ -169,11 +168,9 @@ class KeyValueMachine:
         self._questions.load()
 
     def readiness(self) -> Readiness | None:
-        """See Machine: it is always ready."""
         return None
 
     def user_code(self) -> UserCode | None:
-        """See Machine: it has none."""
         return None
 
     def prepare(self, command: Command) -> bool:
@@ -217,7 +214,6 @@ class KeyValueMachine:
         return answer
 
     def _are_valid_puts(self, operations: AnyOperations) -> TypeGuard[tuple[Put, ...]]:
-        """Whether all operations are valid puts."""
         max_key_bytes = self._settings.max_key_bytes
         max_value_bytes = self._settings.max_value_bytes
         for operation in operations:

@@ -179,15 +179,11 @@ def _validate_compares(compares: Sequence[Compare]) -> Failed | None:
     for compare in compares:
         if not compare.key:
             return invalid_failure("the key of a comparison is empty; a key has at least one byte")
-        if compare.target is Target.VALUE:
-            if isinstance(compare.operand, int):
-                return invalid_failure(
-                    f"the value of {compare.key[:64]!r} is compared with a number"
-                )
-        elif not isinstance(compare.operand, int):
-            return invalid_failure(
-                f"a number of {compare.key[:64]!r} is compared with something else"
-            )
+        is_number, key = isinstance(compare.operand, int), compare.key[:64]
+        if compare.target is Target.VALUE and is_number:
+            return invalid_failure(f"the value of {key!r} is compared with a number")
+        if compare.target is not Target.VALUE and not is_number:
+            return invalid_failure(f"a number of {key!r} is compared with something else")
     return None
 
 

@@ -43,7 +43,6 @@ class WriteOperations:
     _settings: KeyValueSettings
 
     def put(self, key: bytes, value: bytes) -> PutDone | Failed:
-        """Set a key."""
         refused = validate_pair(self._settings, key, value)
         if refused is not None:
             return refused

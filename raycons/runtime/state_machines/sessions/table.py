@@ -84,16 +84,13 @@ class SessionTable:
         self.liveness = inner.liveness  # all records of the table belong to the logical state
 
     def __len__(self) -> int:
-        """The number of sessions."""
         return len(self._sessions)
 
     @property
     def revision(self) -> int:
-        """That of the inner machine."""
         return self._inner.revision
 
     def load(self) -> None:
-        """Read the table from the state."""
         self._inner.load()
         self._sessions = load_sessions(self._state)
         self._by_nonce = {session.nonce: session for session in self._sessions.values()}

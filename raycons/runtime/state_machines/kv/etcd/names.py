@@ -24,7 +24,6 @@ class LeaseNames:
         self._leases: dict[int, int] = {}  # by name
 
     def load(self) -> None:
-        """Read the names from the state."""
         rows = self._state.scan(_CURRENT, _NAME, _AFTER_NAMES)
         self._names = {
             int.from_bytes(key[len(_NAME) :]): int.from_bytes(row, signed=True) for key, row in rows

@@ -50,7 +50,6 @@ class EtcdReads:
     _floor: int = 0
 
     def load(self) -> None:
-        """Read the floor from the state."""
         stored = self._state.get(Table.CURRENT, FLOOR)
         self._floor = 0 if stored is None else unpack_revision(stored)[0]
 

@@ -83,7 +83,6 @@ class Compaction:
         self._is_behind = False  # the next compaction came due before the sweeps had finished
 
     def load(self) -> None:
-        """Read the progress from the state."""
         stored = self._state.get(Table.CURRENT, SWEEP)
         self._progress = _SweepProgress() if stored is None else self._decoder.decode(stored)
 

@@ -31,8 +31,6 @@ Examined = tuple[bytes, bytes | None]  # a key and its record; None: it is delet
 class CurrentRecords:
     """The records of a group's keys, now and as far as they were the same at older revisions."""
 
-    __slots__ = ("_get", "attachments", "deferred_puts", "deletions", "orphans", "state")
-
     def __init__(self, state: State) -> None:
         self.state = state
         self._get = state.get

@@ -36,8 +36,6 @@ class _StoredPuts(msgspec.Struct, array_like=True):
 class DeferredPuts:
     """The transaction whose puts are not all in their places, if there is one."""
 
-    __slots__ = ("_keys", "_next", "_state", "_values", "any", "revision")
-
     def __init__(self, state: State) -> None:
         self._state = state
         self._forget()
@@ -50,7 +48,6 @@ class DeferredPuts:
         self._next = 0  # the place in `_keys` of the next one to write
 
     def load(self) -> None:
-        """Read the transaction from the state."""
         self._forget()
         stored = self._state.get(_CURRENT, _DEFERRED)
         if stored is None:

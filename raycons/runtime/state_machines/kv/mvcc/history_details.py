@@ -32,8 +32,6 @@ _decode_spans = msgspec.msgpack.Decoder(list[Span]).decode
 class HistoryDetails:
     """The leases of superseded records, and the orders of transactions."""
 
-    __slots__ = ("_state", "any")
-
     def __init__(self, state: State) -> None:
         self._state = state
         self.any = False  # if not, readers need not look

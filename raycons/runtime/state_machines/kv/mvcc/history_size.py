@@ -24,8 +24,6 @@ _decode = msgspec.msgpack.Decoder(list[tuple[int, int]]).decode
 class HistorySize:
     """The size of the history. Later revisions begin a new bucket after `bucket_bytes`."""
 
-    __slots__ = ("_added", "_bucket_bytes", "_buckets", "_state")
-
     def __init__(self, state: State, bucket_bytes: int) -> None:
         self._state = state
         self._bucket_bytes = bucket_bytes
@@ -33,7 +31,6 @@ class HistorySize:
         self._added: dict[int, int] = {}  # by the current command, for each revision
 
     def load(self) -> None:
-        """Read the buckets from the state."""
         stored = self._state.get(Table.HISTORY, SIZES)
         self._buckets = [] if stored is None else _decode(stored)
 

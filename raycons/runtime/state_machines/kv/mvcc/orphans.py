@@ -27,15 +27,12 @@ _NOW = 2**64  # after all revisions
 class OrphanedKeys:
     """The keys of the leases that have ended."""
 
-    __slots__ = ("_attachments", "_reached", "_revisions", "_state", "any")
-
     def __init__(self, state: State, attachments: Attachments) -> None:
         self._state = state
         self._attachments = attachments
         self.load()
 
     def load(self) -> None:
-        """Read the leases from the state."""
         rows = self._state.scan(_CURRENT, _ENDED, _AFTER_ENDED)
         self._revisions = {
             int.from_bytes(key[len(_ENDED) :]): int(unpack_revision(row)[0]) for key, row in rows
@@ -76,9 +73,8 @@ class OrphanedKeys:
     def next(self, at_most: int) -> list[bytes]:
         """The next keys to carry out, all of one lease; none: this lease has no more."""
         lease = min(self._revisions)
-        return [
-            *islice(self._attachments.keys_of_lease(lease, self._reached.get(lease, b"")), at_most)
-        ]
+        keys = self._attachments.keys_of_lease(lease, self._reached.get(lease, b""))
+        return [*islice(keys, at_most)]
 
     def advance_past(self, key: bytes) -> None:
         """The keys of that lease are deleted up to and including `key`."""

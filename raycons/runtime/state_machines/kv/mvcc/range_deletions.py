@@ -50,14 +50,11 @@ class DeletionCount(msgspec.Struct, array_like=True):
 class RangeDeletions:
     """The range deletions of a group."""
 
-    __slots__ = ("_changed", "_counters", "_intervals", "_left", "_state", "any", "finished")
-
     def __init__(self, state: State) -> None:
         self._state = state
         self.load()
 
     def load(self) -> None:
-        """Read the intervals and counters from the state."""
         scan, first = self._state.scan, len(_INTERVAL)
         decode_interval = msgspec.msgpack.Decoder(RangeTombstone).decode
         decode_counter = msgspec.msgpack.Decoder(DeletionCount).decode

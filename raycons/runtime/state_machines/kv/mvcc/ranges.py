@@ -161,9 +161,8 @@ def _read_part(
     rows: Iterator[Examined],
 ) -> RangeDone:
     """The result, or that of the beginning of the range, if the rest is too much work at once."""
-    part = _BoundedScan(
-        rows, settings.part_work, _COUNTED_WORK if asked.count_only else _SHOWN_WORK
-    )
+    each = _COUNTED_WORK if asked.count_only else _SHOWN_WORK
+    part = _BoundedScan(rows, settings.part_work, each)
     done = _read(versions, settings, asked, now, part, min(PART_BYTES, settings.max_range_bytes))
     # Several parts in one request share its limit, too.
     versions.undo.read_bytes += (settings.part_work - part.left) * _WORK_BYTES

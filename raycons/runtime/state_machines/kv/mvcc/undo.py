@@ -84,16 +84,6 @@ class UndoLog:
     read_bytes    the bytes read to answer questions, plus the cost of each step back in bytes
     """
 
-    __slots__ = (
-        "_later",
-        "_one_revision_twice",
-        "_pending",
-        "_pending_bytes",
-        "_size",
-        "_state",
-        "read_bytes",
-    )
-
     def __init__(self, state: State, size: HistorySize) -> None:
         self._state = state
         self._size = size

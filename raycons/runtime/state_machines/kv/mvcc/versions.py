@@ -61,25 +61,6 @@ _UNCOPIED_SHARE = 4
 class MvccStore(CurrentRecords):
     """The pairs of a group at all readable revisions."""
 
-    __slots__ = (
-        "_delete",
-        "_get_all",
-        "_put",
-        "_put_all",
-        "_recent_bytes",
-        "_stored",
-        "command_format",
-        "command_term",
-        "compacted",
-        "deletes_at_once",
-        "details",
-        "history_size",
-        "puts_at_once",
-        "recent",
-        "revision",
-        "undo",
-    )
-
     def __init__(self, state: State, recent_bytes: int, bucket_bytes: int) -> None:
         super().__init__(state)
         self._get_all = state.get_all

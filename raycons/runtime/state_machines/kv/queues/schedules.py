@@ -81,7 +81,6 @@ class _Schedule(msgspec.Struct, array_like=True):
         self.last_us = max(earliest_us, since_us)
 
     def to_row(self) -> ScheduleRow:
-        """The schedule in a listing."""
         rule = self.rule.removeprefix(_PAUSED)
         set_us = self.provisional.set_us if self.provisional else None
         return ScheduleRow(
@@ -111,7 +110,6 @@ class ScheduleTable:
         self._changed = False
 
     def load(self) -> None:
-        """Read the schedules from the state."""
         found = (_decode(row) for _, row in self._state.scan(_CURRENT, _SCHEDULE, _AFTER_SCHEDULES))
         self._schedules = {(each.queue, each.name): each for each in found}
 

@@ -165,7 +165,6 @@ class QueueTable:
         return queue.sizes.items - taken, taken, queue.sizes.aside, queue.sizes.delayed
 
     def is_paused(self, name: bytes) -> bool:
-        """Whether a queue is paused."""
         return self._queue(name).sizes.paused
 
     def oldest_free(self, name: bytes) -> tuple[int, int]:

@@ -90,7 +90,6 @@ class RateLimitTable:
         self._room_bytes = 0  # what it may still read
 
     def load(self) -> None:
-        """Read the clock from the state."""
         row = self._state.get(_CURRENT, CLOCK)
         self._clock = None if row is None else msgspec.msgpack.decode(row, type=RateLimitClock)
         self._review_us = self._first_review_us()

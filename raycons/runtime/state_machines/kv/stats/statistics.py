@@ -51,7 +51,6 @@ class Statistics:
         return max(self.looked_us, self._leases.time_us)
 
     def reply(self, asked: StatsQuestion) -> StatsReply:
-        """The reply to a question."""
         match asked:
             case ListQueues():
                 return self._list_queues(asked)
