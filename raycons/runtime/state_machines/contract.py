@@ -150,6 +150,7 @@ class Machine(Protocol):
 
     def load(self) -> None:
         """Rebuild the fields from the state, after a start or an installed snapshot."""
+        return
 
     def readiness(self) -> Readiness | None:
         """A function that returns whether the entry with an index can be applied now.
@@ -191,9 +192,11 @@ class Machine(Protocol):
 
     def delay_poll(self, ticket: Ticket) -> None:
         """A question has just arrived or woken, but `long_poll` is called for it only later."""
+        return
 
     def cancel_poll(self, ticket: Ticket) -> None:
         """Remove a question whose answer is no longer needed."""
+        return
 
     def poller_disconnected(self, ticket: Ticket) -> tuple[int, bytes] | None:
         """Remove a question because the connection of its client has ended.
@@ -205,9 +208,11 @@ class Machine(Protocol):
 
     def note_held_leases(self, client: Client, data: bytes) -> None:
         """A connected client reports what it holds in all; b"": nothing, or it disconnected."""
+        return
 
     def note_leader(self, term: int) -> None:
         """This member has learned of the leader of a term, which may be itself."""
+        return
 
     @property
     def is_resuming(self) -> bool:
@@ -216,6 +221,7 @@ class Machine(Protocol):
 
     def leader_changed(self) -> None:
         """The group has a new leader. Precedes the first `keep_alive_command` of its term."""
+        return
 
     def keep_alive_command(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
         """A command that keeps what connected clients hold, though they are silent, or None.

@@ -5,8 +5,6 @@ from dataclasses import dataclass
 from functools import cache
 from itertools import chain
 
-from msgspec.structs import astuple
-
 from raycons.runtime.state_machines.contract import State, Table
 from raycons.runtime.state_machines.kv.commands import Failed, KeyValue, RangeDone, RangePart
 from raycons.runtime.state_machines.kv.coordination import Change, ChangesDone, ChangesPart
@@ -122,7 +120,8 @@ class EtcdReads:
         def event(it: Change) -> EtcdEvent:
             lease = self._lease(it.key, it.revision) if leased and it.version else 0
             place = order(it.revision).step_index(it.key) if details.any else 0
-            return EtcdEvent(*astuple(it), lease, place)
+            numbers = it.revision, it.create_revision, it.version
+            return EtcdEvent(it.key, it.value, *numbers, lease, place)
 
         events = tuple(map(event, found.changes))
         if isinstance(found, ChangesPart):
