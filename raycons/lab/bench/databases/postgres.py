@@ -109,11 +109,11 @@ class PostgresServer:
             self._create()
             self.start()
         except BaseException:
-            self.__exit__()
+            self.__exit__(None, None, None)
             raise
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
         self.end()
         shutil.rmtree(self.folder, ignore_errors=True)
 
