@@ -1,9 +1,11 @@
-"""Waits that `asyncio` lacks."""
+"""Waits and tasks that `asyncio` lacks."""
 
 import asyncio
 import contextlib
 from collections.abc import Awaitable
 from typing import Any
+
+_running: set[asyncio.Future[Any]] = set()  # event loops keep only weak references
 
 
 async def first_completed[T](*works: Awaitable[T]) -> T:
@@ -16,6 +18,14 @@ async def first_completed[T](*works: Awaitable[T]) -> T:
         for task in tasks:
             task.cancel()
             ignore_outcome(task)
+
+
+def in_background[T](work: Awaitable[T]) -> asyncio.Future[T]:
+    """Run `work` as a task that lives until it ends, even if the caller drops it."""
+    task = asyncio.ensure_future(work)
+    _running.add(task)
+    task.add_done_callback(_running.discard)
+    return task
 
 
 def ignore_outcome(future: asyncio.Future[Any]) -> None:

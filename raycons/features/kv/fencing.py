@@ -23,11 +23,10 @@ from raycons.runtime.state_machines.kv.coordination import (
     WriteWithTtl,
 )
 from raycons.util.numeric import real_number
+from raycons.util.tasks import ignore_outcome, in_background
 
 Change = Increment | Append | CompareAndSwap
 Fenced = Put | Append | Delete | CompareAndSwap | Txn | PutAttached | Increment | WriteWithTtl
-
-_tasks: set[asyncio.Future[Any]] = set()  # that run; event loops keep only weak references
 
 
 class HeldClaim(NamedTuple):
@@ -89,9 +88,8 @@ async def fenced_with_resume(
         await holding.resume()
         return fenced(operation, holding, cluster), None
     # It goes on after the timeout: a cancelled one gives the lock up, and no retry could write.
-    resuming = asyncio.ensure_future(holding.resume())
-    _tasks.add(resuming)
-    resuming.add_done_callback(_forget)
+    resuming = in_background(holding.resume())
+    ignore_outcome(resuming)  # the next use of the lock raises LockLost again
     deadline = boottime() + timeout
     await asyncio.wait([resuming], timeout=timeout)
     left_s = deadline - boottime()
@@ -102,12 +100,6 @@ async def fenced_with_resume(
         )
     resuming.result()
     return fenced(operation, holding, cluster), left_s
-
-
-def _forget(task: asyncio.Future[Any]) -> None:
-    _tasks.discard(task)
-    if not task.cancelled():
-        task.exception()  # the next use of the lock raises LockLost again
 
 
 def attached_put(put: Put, lease: LeaseLike | None, ttl: Any) -> PutAttached:
@@ -160,12 +152,9 @@ class LoopBound:
             self._callback_failed(error)
             return
         if inspect.isawaitable(returned):
-            task = asyncio.ensure_future(returned)
-            _tasks.add(task)
-            task.add_done_callback(self._callback_ended)
+            in_background(returned).add_done_callback(self._callback_ended)
 
     def _callback_ended(self, task: asyncio.Future[Any]) -> None:
-        _tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             self._callback_failed(error)
 

@@ -28,6 +28,7 @@ from raycons.runtime.serialization.codecs import ValueCodec
 from raycons.runtime.serialization.unreadable import decode_value
 from raycons.runtime.state_machines.kv.commands import Range
 from raycons.util.numeric import real_number
+from raycons.util.tasks import ignore_outcome
 
 RETRY_S = 0.1  # the pause after a failed question
 
@@ -203,6 +204,7 @@ class WatchStart:
         self._client = client
         self.task = asyncio.create_task(self._read())
         self.task.add_done_callback(self._ended)
+        ignore_outcome(self.task)  # a watch that nobody iterates over reports nothing
         client.watch_starts[self.task] = 1
 
     @classmethod
@@ -232,8 +234,6 @@ class WatchStart:
         _count_down(self._client, task)
         if self._client.companions.get(WatchStart) is self:  # it was cancelled before it began
             del self._client.companions[WatchStart]
-        if not task.cancelled():
-            task.exception()  # a watch that nobody iterates over reports nothing
 
 
 async def after_watch_starts(client: AsyncClient, timeout_s: float | None) -> float | None:

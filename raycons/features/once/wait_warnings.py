@@ -15,6 +15,7 @@ from raycons.errors import RayconsError
 from raycons.features.locks.claimants import Claimant
 from raycons.features.locks.handles import AsyncLock
 from raycons.util.backoff import doubled
+from raycons.util.tasks import in_background
 
 log = logging.getLogger(__name__)
 
@@ -24,8 +25,6 @@ LAST_S = 300.0  # between two later ones; the pause doubles until then
 # The name of the durable actor whose method calls; "": none does.
 actor: ContextVar[str] = ContextVar("raycons-actor", default="")
 
-_tasks: set[asyncio.Task[None]] = set()  # asyncio itself does not keep them
-
 
 async def warn_of_wait(lock: AsyncLock, waiting: str) -> None:
     """Warn from now on as long as this process waits for the step with this lock.
@@ -33,9 +32,7 @@ async def warn_of_wait(lock: AsyncLock, waiting: str) -> None:
     `waiting` is the name of the actor whose method does.
     """
     if any(claimant.holds for claimant in await lock.claimants()):
-        task = asyncio.create_task(_warn(lock, waiting))
-        _tasks.add(task)
-        task.add_done_callback(_tasks.discard)
+        in_background(_warn(lock, waiting))
 
 
 async def _warn(lock: AsyncLock, waiting: str) -> None:

@@ -38,6 +38,7 @@ from raycons.runtime.state_machines.kv.objects import (
     Status,
     is_waiting,
 )
+from raycons.util.tasks import ignore_outcome
 
 FOREVER_S = MAX_TIMEOUT_S / 2
 FIRST_PAUSE_S = 0.001  # after a query was woken in vain
@@ -119,10 +120,5 @@ async def await_condition(
         return outcome
     except asyncio.CancelledError, TimeoutError:
         with contextlib.suppress(RayconsError):
-            client.begin_question(AwaitCondition(asked.id), 1.0).done.add_done_callback(_ignore)
+            ignore_outcome(client.begin_question(AwaitCondition(asked.id), 1.0).done)
         raise
-
-
-def _ignore(answer: asyncio.Future[object]) -> None:
-    if not answer.cancelled():
-        answer.exception()

@@ -13,6 +13,7 @@ from urllib.parse import quote, unquote
 from raycons.errors import RayconsError
 from raycons.features.kv.handle import AsyncKv
 from raycons.features.transactions.records import UNREACHED
+from raycons.util.tasks import first_completed
 
 log = logging.getLogger(__name__)
 
@@ -64,12 +65,7 @@ class UnreachableDatabases:
             following.cancel()
 
     async def _keep_watching(self, after: int, used: Container[str], until: asyncio.Event) -> None:
-        tasks = asyncio.create_task(self._watch(after, used)), asyncio.create_task(until.wait())
-        try:
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for each in tasks:
-                each.cancel()
+        await first_completed(self._watch(after, used), until.wait())
 
     async def _watch(self, after: int, used: Container[str]) -> None:
         with contextlib.suppress(RayconsError):  # the next transaction begins again

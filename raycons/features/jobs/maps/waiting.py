@@ -4,7 +4,6 @@ A waiting program sees what the units print, and keeps a batch with `detached=Fa
 exits before the batch has finished, it prints whether the batch will continue.
 """
 
-import asyncio
 import os
 import sys
 
@@ -17,9 +16,9 @@ from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.ray_internals.patches import show_other_jobs
 from raycons.util.formatting import printable
+from raycons.util.tasks import in_background
 
 _keys: dict[tuple[AsyncClient, str], LeasedKey] = {}  # which all handles of a batch share
-_ending: set[asyncio.Task[None]] = set()  # event loops keep only weak references
 _prefixes: set[str] = set()  # of the names of workers whose output is shown
 os.register_at_fork(after_in_child=_keys.clear)
 
@@ -73,9 +72,7 @@ class Waiter:
 
     def _delete_key(self) -> None:
         if key := _keys.pop((self._client, self._id), None):
-            task = asyncio.create_task(key.end())
-            _ending.add(task)
-            task.add_done_callback(_ending.discard)
+            in_background(key.end())
 
 
 def _show_prints(spec: BatchSpec) -> None:

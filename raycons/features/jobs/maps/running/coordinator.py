@@ -32,6 +32,7 @@ from raycons.runtime.cluster.joining import open_connection
 from raycons.runtime.cluster.ray_connection.shipping import lacks_raycons
 from raycons.runtime.member.ray_support.death_notices import claim_tasks
 from raycons.runtime.transport.threads import call_in_thread
+from raycons.util.tasks import first_completed
 
 log = logging.getLogger(__name__)
 
@@ -82,12 +83,7 @@ class CoordinatorLoop:
             numbers = partial(_coordinator_numbers, self._cluster)
             self._dispatcher = Dispatcher(client, this_job(), make_scheduler, numbers)
             beside = _delete_abandoned_inputs(client)
-        tasks = [*map(asyncio.create_task, (self._dispatcher.run(), beside))]
-        try:
-            await next(asyncio.as_completed(tasks))
-        finally:
-            for task in tasks:
-                task.cancel()
+        await first_completed(self._dispatcher.run(), beside)
 
     async def _until_idle(self, dispatcher: Dispatcher) -> None:
         while True:

@@ -36,6 +36,7 @@ from raycons.features.jobs.maps.storage.result_records import PageState
 from raycons.features.rate_limits.loans import awaited_limiters
 from raycons.runtime.client.retrying import retry_until_served
 from raycons.util import thread_locks
+from raycons.util.tasks import in_background
 
 log = logging.getLogger(__name__)
 
@@ -65,7 +66,6 @@ class Monitor:
         self._loop = asyncio.get_running_loop()
         self._wake = asyncio.Event()
         self._storing, self._reporting = asyncio.Lock(), asyncio.Lock()
-        self._tasks: set[asyncio.Task[None]] = set()
 
     # --- for any thread ---------------------------------------------------------------------------
 
@@ -90,7 +90,7 @@ class Monitor:
 
     def start(self, began_at: float) -> None:
         """Look after the run, which has begun to read its inputs then, until it is over."""
-        self._spawn(self._watch(began_at))
+        in_background(self._guarded(self._watch(began_at)))
 
     async def store(self) -> None:
         """Store the results that there are."""
@@ -130,7 +130,7 @@ class Monitor:
                         self.outcome.set_result(report)
                 return
             if has_store and not self._storing.locked():  # it may take long, and statuses go on
-                self._spawn(self.store())
+                in_background(self._guarded(self.store()))
             if left_s <= 0:
                 self._on_overdue(self)
             await self.report()
@@ -217,11 +217,6 @@ class Monitor:
         calls = [RunningCall(offsets, epoch + began_at) for offsets, began_at in status.calls]
         status = replace(status, calls=calls, host=socket.gethostname(), pid=os.getpid())
         await retry_while_full(partial(self._records.runs.put_status, self._run.number, status))
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = self._loop.create_task(self._guarded(work))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
 
     async def _guarded(self, work: Coroutine[Any, Any, None]) -> None:
         try:
