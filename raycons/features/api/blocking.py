@@ -13,7 +13,7 @@ from typing import Any, Literal, Self, overload
 
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
-from raycons.errors import Closed
+from raycons.errors import Closed, RayconsError
 from raycons.features.api.arguments import check_start
 from raycons.features.api.blocking_features import Coordination
 from raycons.features.api.file_batches import FileBatches
@@ -208,7 +208,9 @@ class Cluster(Coordination, FileBatches, Limiters):
 
     def _repr_html_(self) -> str | None:
         """Its members for a notebook, which shows the `repr` if the cluster does not answer."""
-        return self._wait(AsyncCluster._html_table)
+        with contextlib.suppress(RayconsError):
+            return self._wait(AsyncCluster._html_table)
+        return None
 
     def __repr__(self) -> str:
         return f"Cluster({self.name!r}, uuid={self.uuid!r})"

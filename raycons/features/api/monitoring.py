@@ -4,7 +4,7 @@
 
 import asyncio
 
-from raycons.errors import RayconsError, Unavailable
+from raycons.errors import Unavailable
 from raycons.features.api.base import AsyncHandleBase
 from raycons.features.api.members import find_supervisor
 from raycons.features.etcd.hosting.gateway_config import gateway_urls
@@ -146,10 +146,6 @@ class AsyncMonitoring(AsyncHandleBase):
     def _ipython_display_(self) -> None:
         display_later(self, self._html_table)
 
-    async def _html_table(self) -> str | None:
-        """The table for a notebook; None: the cluster does not answer."""
-        try:
-            status = await self.status(timeout=DISPLAY_S)
-        except RayconsError:
-            return None
+    async def _html_table(self) -> str:
+        status = await self.status(timeout=DISPLAY_S)
         return status._repr_html_()

@@ -430,7 +430,7 @@ class Queue[V]:
 
     def _repr_html_(self) -> str | None:
         """Its lengths for a notebook, which shows the `repr` if the cluster does not answer."""
-        with contextlib.suppress(RayconsError):  # the handle is closed
+        with contextlib.suppress(RayconsError):
             return self._wait(AsyncQueue._html_table)
         return None
 

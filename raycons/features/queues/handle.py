@@ -7,7 +7,6 @@ from datetime import timedelta
 from typing import Any
 
 from raycons import errors
-from raycons.errors import RayconsError
 from raycons.features.queues import listings
 from raycons.features.queues.builder import HasItemId, QueueOperationBuilder, item_id_of
 from raycons.features.queues.items import AsyncItem, AsyncItems, ItemSource, take
@@ -391,12 +390,8 @@ class AsyncQueue[V]:
     def _ipython_display_(self) -> None:
         display_later(self, self._html_table)
 
-    async def _html_table(self) -> str | None:
-        """The table for a notebook; None: the cluster does not answer."""
-        try:
-            stats = await self.stats(timeout=DISPLAY_S)
-        except RayconsError:
-            return None
+    async def _html_table(self) -> str:
+        stats = await self.stats(timeout=DISPLAY_S)
         oldest = "" if stats.oldest_s is None else f"{stats.oldest_s:,.0f} s"
         return html_table(
             f"queue {self.name!r}{', paused' * stats.paused}",

@@ -5,10 +5,11 @@ import contextlib
 import importlib
 from collections.abc import Awaitable, Callable
 
-_filling: set[asyncio.Task[None]] = set()  # event loops keep only weak references
+from raycons.errors import RayconsError
+from raycons.util.tasks import in_background
 
 
-def display_later(handle: object, table: Callable[[], Awaitable[str | None]]) -> None:
+def display_later(handle: object, table: Callable[[], Awaitable[str]]) -> None:
     """Show the handle's `repr`, and replace it with the table when the cluster has answered.
 
     IPython does not await what it displays, and a wait here would block the handle's own loop.
@@ -17,10 +18,8 @@ def display_later(handle: object, table: Callable[[], Awaitable[str | None]]) ->
     shown = importlib.import_module("IPython.display").display(text, raw=True, display_id=True)
 
     async def fill() -> None:
-        if html := await table():
-            shown.update({**text, "text/html": html}, raw=True)
+        with contextlib.suppress(RayconsError):
+            shown.update({**text, "text/html": await table()}, raw=True)
 
-    with contextlib.suppress(RuntimeError):  # no loop runs, as in a terminal between two inputs
-        task = asyncio.get_running_loop().create_task(fill())
-        _filling.add(task)
-        task.add_done_callback(_filling.discard)
+    if asyncio._get_running_loop() is not None:  # none runs in a terminal between two inputs
+        in_background(fill())

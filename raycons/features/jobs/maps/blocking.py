@@ -81,7 +81,7 @@ class Job[R](HasLength, NotPicklable):
 
     def _repr_html_(self) -> str | None:
         """Its progress for a notebook, which shows the `repr` if the cluster does not answer."""
-        with contextlib.suppress(RayconsError):  # the handle is closed
+        with contextlib.suppress(RayconsError):
             return self._wait(AsyncJob._html_table)
         return None
 

@@ -140,12 +140,8 @@ class AsyncJob[R](HasLength, NotPicklable):
     def _ipython_display_(self) -> None:
         display_later(self, self._html_table)
 
-    async def _html_table(self) -> str | None:
-        """The table for a notebook; None: the cluster does not answer."""
-        try:
-            now = await self.progress(timeout=DISPLAY_S)
-        except RayconsError:
-            return None
+    async def _html_table(self) -> str:
+        now = await self.progress(timeout=DISPLAY_S)
         note = "cancelled" if now.cancelled else now.trouble
         left = f"{now.left_s:,.0f} s" if now.left_s else ""
         table = html_table(
