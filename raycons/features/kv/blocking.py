@@ -26,7 +26,10 @@ from raycons.features.kv.transactions import KeyOf, Steps, TxnBuilder
 from raycons.features.kv.watch import AsyncWatch, Change
 from raycons.runtime.client.blocking import BlockingClient, inherit_docstrings
 from raycons.runtime.client.forwarding import forward
-from raycons.runtime.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
+from raycons.runtime.client.not_picklable import (
+    NotPicklable,
+    origin_of,
+)
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.serialization.codecs import ValueCodec, codec_named
 from raycons.runtime.serialization.unreadable import decode_value
@@ -101,9 +104,7 @@ class Kv[V]:
         self.op: Steps[V] = Steps(self._builder)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        if self._client.origin is None:
-            raise not_picklable_error(self, BY_NAME)
-        return self._client.origin.reduce_kv(self._codec, blocking=True)
+        return origin_of(self, self._client.origin).reduce_kv(self._codec, blocking=True)
 
     def _wait[T](self, call: Callable[[AsyncKv[V]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(AsyncKv(client, self._codec)))

@@ -37,12 +37,7 @@ from raycons.features.kv.queue_steps import TxnWithQueueSteps
 from raycons.features.kv.transactions import KeyOf, Steps, TxnBuilder, merge_step_results
 from raycons.features.kv.watch import AsyncWatch, after_watch_starts
 from raycons.runtime.client.calling_thread import in_calling_thread
-from raycons.runtime.client.not_picklable import (
-    BY_NAME,
-    HandleOrigin,
-    NotPicklable,
-    not_picklable_error,
-)
+from raycons.runtime.client.not_picklable import HandleOrigin, NotPicklable, origin_of
 from raycons.runtime.client.requests import outcome
 from raycons.runtime.client.requests.follower_reads import StalenessBound
 from raycons.runtime.client.requests.receivers import range_result
@@ -108,9 +103,7 @@ class AsyncKv[V]:
         self.op: Steps[V] = Steps(self._builder)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        if self.holder is None:
-            raise not_picklable_error(self, BY_NAME)
-        return self.holder.reduce_kv(self._builder.codec, blocking=False)
+        return origin_of(self, self.holder).reduce_kv(self._builder.codec, blocking=False)
 
     # --- writing ----------------------------------------------------------------------------------
 

@@ -41,7 +41,10 @@ from raycons.runtime.client.interrupts import (
     PreparedRelease,
     starts_uninterrupted,
 )
-from raycons.runtime.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
+from raycons.runtime.client.not_picklable import (
+    NotPicklable,
+    origin_of,
+)
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.green_threads import per_greenlet, start_thread
 from raycons.util import thread_locks
@@ -184,8 +187,7 @@ class Lock(_LeaseBacked[AsyncLock]):
 
     def _reduce(self, on_lost: OnLost | None, *, blocking: bool) -> tuple[Any, ...]:
         """What makes a lock with the same name and options in another process."""
-        if (origin := self._client.origin) is None:
-            raise not_picklable_error(self, BY_NAME)
+        origin = origin_of(self, self._client.origin)
         return origin.reduce_lock(self.name, astuple(self._wants), on_lost, blocking=blocking)
 
     @property

@@ -40,7 +40,10 @@ from raycons.runtime.client.claims.claim_request import ClaimRequest
 from raycons.runtime.client.claims.claim_session import ClaimSession
 from raycons.runtime.client.claims.leases import RETRY_S, is_transient
 from raycons.runtime.client.names import name_bytes
-from raycons.runtime.client.not_picklable import BY_NAME, HandleOrigin, not_picklable_error
+from raycons.runtime.client.not_picklable import (
+    HandleOrigin,
+    origin_of,
+)
 from raycons.runtime.client.requests import outcome
 from raycons.runtime.state_machines.kv.coordination import ClaimsListed, ListClaims
 from raycons.util.numeric import real_number, whole_number
@@ -87,9 +90,7 @@ class AsyncLock(LoopBound):
         self._resuming = asyncio.Lock()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        if self.holder is None:
-            raise not_picklable_error(self, BY_NAME)
-        origin = cast(HandleOrigin, self.holder)
+        origin = origin_of(self, cast("HandleOrigin | None", self.holder))
         return origin.reduce_lock(self.name, astuple(self._wanted), self._on_lost, blocking=False)
 
     @property

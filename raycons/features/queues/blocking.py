@@ -45,7 +45,10 @@ from raycons.runtime.client.blocking import BlockingClient, inherit_docstrings
 from raycons.runtime.client.claims.acquiring import OnLost
 from raycons.runtime.client.forwarding import forward
 from raycons.runtime.client.interrupts import Acquisition, DirectAcquisition, starts_uninterrupted
-from raycons.runtime.client.not_picklable import BY_NAME, NotPicklable, not_picklable_error
+from raycons.runtime.client.not_picklable import (
+    NotPicklable,
+    origin_of,
+)
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.green_threads import refuse_green_threads
 from raycons.runtime.serialization.codecs import ValueCodec, plain
@@ -337,9 +340,7 @@ class Queue[V]:
         self._source = BlockingSource(client, builder, self._undecoded)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        origin, builder = self._client.origin, self._builder
-        if origin is None:
-            raise not_picklable_error(self, BY_NAME)
+        origin, builder = origin_of(self, self._client.origin), self._builder
         return origin.reduce_queue(self.name, builder.codec, builder.options(), blocking=True)
 
     def put(

@@ -20,7 +20,10 @@ from raycons.features.queues.worker import QueueWorker
 from raycons.runtime.client.calling_thread import in_calling_thread
 from raycons.runtime.client.claims.acquiring import OnLost
 from raycons.runtime.client.names import decode_name, name_bytes
-from raycons.runtime.client.not_picklable import BY_NAME, HandleOrigin, not_picklable_error
+from raycons.runtime.client.not_picklable import (
+    HandleOrigin,
+    origin_of,
+)
 from raycons.runtime.client.notebooks import display_later
 from raycons.runtime.client.paging import page_limit
 from raycons.runtime.client.shell import AsyncClient
@@ -65,9 +68,7 @@ class AsyncQueue[V]:
         self._holder = holder
 
     def __reduce__(self) -> tuple[Any, ...]:
-        origin, builder = self._holder, self._builder
-        if origin is None:
-            raise not_picklable_error(self, BY_NAME)
+        origin, builder = origin_of(self, self._holder), self._builder
         return origin.reduce_queue(self.name, builder.codec, builder.options(), blocking=False)
 
     @property

@@ -11,7 +11,10 @@ from raycons.features.locks.handles import label_of
 from raycons.features.queues.builder import checked_timeout
 from raycons.runtime.client import long_waits
 from raycons.runtime.client.claims.leases import RETRY_S, is_transient
-from raycons.runtime.client.not_picklable import BY_NAME, HandleOrigin, not_picklable_error
+from raycons.runtime.client.not_picklable import (
+    HandleOrigin,
+    origin_of,
+)
 from raycons.runtime.client.shell import QUESTION_S, AsyncClient
 from raycons.runtime.serialization.codecs import ValueCodec
 from raycons.runtime.state_machines.kv.queues.messages import GetItemState, ItemState, ItemStatus
@@ -44,10 +47,8 @@ class BaseTicket:
         return hash((self.queue, self.id))
 
     def __reduce__(self) -> tuple[Any, ...]:
-        if self._origin is None:
-            raise not_picklable_error(self, BY_NAME)
-        blocking = not isinstance(self, AsyncTicket)
-        return self._origin.reduce_ticket(self.queue, self.id, self._codec, blocking=blocking)
+        origin, blocking = origin_of(self, self._origin), not isinstance(self, AsyncTicket)
+        return origin.reduce_ticket(self.queue, self.id, self._codec, blocking=blocking)
 
 
 class AsyncTicket(BaseTicket):

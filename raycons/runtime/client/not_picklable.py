@@ -45,6 +45,13 @@ class HandleOrigin(Protocol):
         """The same for a lock of any kind, with the fields of its `ClaimRequest`."""
 
 
+def origin_of(handle: object, origin: HandleOrigin | None) -> HandleOrigin:
+    """The `origin` through which a handle is pickled; raises BadArgument if it has none."""
+    if origin is None:
+        raise not_picklable_error(handle, BY_NAME)
+    return origin
+
+
 class NotPicklable:
     """Base of handles, which cannot be passed to a task or actor; the error says what to do."""
 
