@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Literal
 
 from raycons.features.api.base import AsyncHandleBase
@@ -144,7 +145,7 @@ class AsyncFileBatches(AsyncHandleBase):
         from raycons.features.jobs.map_batches.handle import AsyncFileJob
         from raycons.features.jobs.maps.handle import ResultOptions
 
-        given = arguments.Arguments.of(locals())
+        given = SimpleNamespace(locals())
         reader = ResultOptions(errors=errors, timeout_s=timeout).checked()
         job = arguments.build_job(given)
         await starting.check_name(self.client, name)
@@ -209,7 +210,7 @@ class FileBatches:
         from raycons.features.jobs.map_batches.blocking import FileJob
         from raycons.features.jobs.maps.handle import ResultOptions
 
-        given = arguments.Arguments.of(locals())
+        given = SimpleNamespace(locals())
         reader = ResultOptions(errors=errors, timeout_s=timeout).checked()
         job, cluster = arguments.build_job(given), self._cluster.name
         self._client.run(lambda client: starting.check_name(client, name))

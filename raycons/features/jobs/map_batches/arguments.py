@@ -4,6 +4,7 @@ import os
 import warnings
 from collections.abc import Iterable, Mapping
 from functools import partial
+from types import SimpleNamespace
 from typing import Any, NamedTuple, get_args
 
 import pyarrow as pa
@@ -39,48 +40,16 @@ from raycons.util.formatting import brief
 SHARD_ATTEMPTS = 5
 SHARD_DELAYS_S = (0.0, 2.0, 10.0, 30.0)
 BATCH_SIZE = 1024  # for None and "auto", with which Ray Data promises no number of rows either
+# The arguments of `map_batches` that a worker needs, and `preview` lacks.
+_IN_PREVIEW = {
+    **dict.fromkeys(("num_cpus", "num_gpus", "accelerator_type", "memory", "resources")),
+    "concurrency": None,
+    "at_most": None,
+    "attempts": 1,
+    "delay": 0.0,
+}
 
-
-class Arguments(NamedTuple):
-    """The arguments of `map_batches`, unchecked."""
-
-    name: str
-    function: Any
-    inputs: Any
-    output: Any
-    batch_size: Any
-    batch_format: Any
-    zero_copy_batch: Any
-    columns: Any
-    column_types: Any
-    read_options: Any
-    schema: Any
-    fn_args: Any
-    fn_kwargs: Any
-    fn_constructor_args: Any
-    fn_constructor_kwargs: Any
-    num_cpus: Any
-    num_gpus: Any
-    accelerator_type: Any
-    memory: Any
-    resources: Any
-    parallel: Any
-    concurrency: Any
-    at_most: Any
-    attempts: Any
-    delay: Any
-    max_failed: Any
-    if_changed: Any
-    if_vanished: Any
-    compare: Any
-    version: Any
-    env: Any
-    detached: Any
-
-    @classmethod
-    def of(cls, variables: Mapping[str, Any]) -> Arguments:
-        """Those among the local variables of the method."""
-        return cls(*(variables[name] for name in cls._fields))
+type Arguments = SimpleNamespace  # those of `map_batches` or `preview` by name, unchecked
 
 
 class JobRequest(NamedTuple):
@@ -139,7 +108,7 @@ def build_job(given: Arguments) -> JobRequest:
 
 def local_code(given: Arguments) -> tuple[Any, WorkerOptions]:
     """Return the function or class for `preview`, which has no output and no retries."""
-    user = _user_code(given := given._replace(attempts=1, delay=0.0))
+    user = _user_code(given := SimpleNamespace(vars(given) | _IN_PREVIEW))
     return user.code, _worker_options(given, user, "")
 
 

@@ -1,6 +1,7 @@
 """Runs a function for `map_batches` on the first rows of its inputs, in the calling process."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from types import SimpleNamespace
 from typing import Any, Literal
 
 from raycons.features.jobs.input_files.listing import Source
@@ -39,9 +40,8 @@ def preview(
         FileUnreachable: the listing timed out.
         GiveUp: a result cannot be stored.
     """
-    arguments = dict(locals())
+    given = SimpleNamespace(locals())
     require_pyarrow()
-    from raycons.features.jobs.map_batches.arguments import Arguments
     from raycons.features.jobs.map_batches.local_run import run_locally
 
-    return run_locally(Arguments.of(dict.fromkeys(Arguments._fields) | arguments), rows, timeout)
+    return run_locally(given, rows, timeout)
