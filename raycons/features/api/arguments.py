@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from raycons.config import WITH_A_LOG, MemberSettings, RaftSettings, Roles
+from raycons.config import WITH_A_LOG, RaftSettings, Roles
 from raycons.consensus.quorum import Majority, QuorumSystem
 from raycons.consensus.shapes import shape_of
 from raycons.errors import BadArgument
@@ -20,10 +20,7 @@ from raycons.runtime.cluster.eligibility import Hosts, selector_of
 from raycons.runtime.cluster.naming import check_name
 from raycons.runtime.cluster.settings import (
     ClusterSettings,
-    Protocol,
-    Reads,
     Storage,
-    TransportKind,
     check_numbers,
     check_seconds,
     check_settings,
@@ -43,40 +40,25 @@ _ACTOR_TIMING = RaftSettings(
 def settings_of_start(
     *,
     replicas: int | None = None,
-    storage: Storage | None = None,
-    protocol: Protocol | None = None,
     quorums: QuorumSystem | None = None,
     roles: Roles | None = None,
-    transport: TransportKind | None = None,
-    reads: Reads | None = None,
     path: str | os.PathLike[str] | None = None,
-    port_range: tuple[int, int] | None = None,
-    fault_injection: bool | None = None,
     repair_grace: float | None = None,
-    raft: RaftSettings | None = None,
-    member: MemberSettings | None = None,
     hosts: Hosts | None = None,
     state_machine: bool = False,
+    **fields: Any,
 ) -> tuple[ClusterSettings, frozenset[str]]:
     """The settings for the arguments of `start`, and the names of the arguments that were passed.
 
-    An existing cluster keeps its own value for each argument that is None. Raises BadArgument, with
-    the name of the argument.
+    `fields` are the arguments that `ClusterSettings` takes as they are. An existing cluster keeps
+    its own value for each argument that is None. Raises BadArgument, with the name of the argument.
     """
-    arguments: dict[str, Any] = {
+    arguments = fields | {
         "replicas": replicas,
-        "storage": storage,
-        "protocol": protocol,
         "quorums": shape_of(quorums) if quorums is not None else None,
         "roles": roles,
-        "transport": transport,
-        "reads": reads,
         "path": absolute_root(path),
-        "port_range": port_range,
-        "fault_injection": fault_injection,
         "repair_grace_s": repair_grace,
-        "raft": raft,
-        "member": member,
         "state_machine": state_machine or None,
     }
     if quorums is not None:
@@ -84,7 +66,8 @@ def settings_of_start(
     asked = {name: value for name, value in arguments.items() if value is not None}
     if hosts is not None:
         asked["hosts"] = selector_of(hosts)
-    given: dict[str, Any] = {"raft": _default_timing(transport)} | asked
+    timing = _ACTOR_TIMING if asked.get("transport") == "actor" else RaftSettings()
+    given: dict[str, Any] = {"raft": timing} | asked
     settings = check_settings(ClusterSettings(**given))
     fits_any = roles is not None and type(quorums) is Majority
     if quorums and not fits_any and quorums.acceptors != frozenset(range(1, settings.voters + 1)):
@@ -94,10 +77,6 @@ def settings_of_start(
             f"{name}={settings.voters} are numbered 1 to {settings.voters}: use the same numbers"
         )
     return settings, frozenset(asked)
-
-
-def _default_timing(transport: object) -> RaftSettings:
-    return _ACTOR_TIMING if transport == "actor" else RaftSettings()
 
 
 def parse_etcd_argument(etcd: object, settings: ClusterSettings) -> GatewayRequest:
