@@ -21,9 +21,6 @@ class FileJob(Job[None]):
     `delete` keeps the output files, and rerunning `map_batches` reuses them.
     """
 
-    def __repr__(self) -> str:
-        return f"<FileJob {self.name!r} to {self.output}>"
-
     @property
     def output(self) -> str:
         """The absolute path or URL of the output folder."""

@@ -44,9 +44,6 @@ class AsyncFileJob(AsyncJob[None]):
     `delete` keeps the output files, and rerunning `map_batches` reuses them.
     """
 
-    def __repr__(self) -> str:
-        return f"<AsyncFileJob {self.name!r} to {self.output}>"
-
     @property
     def output(self) -> str:
         """The absolute path or URL of the output folder."""

@@ -15,7 +15,6 @@ from raycons.features.jobs.maps.core.durations import Durations  # noqa: F401 - 
 from raycons.features.jobs.maps.errors import UnitError  # noqa: F401 - see `forward`
 from raycons.features.jobs.maps.exit_notice import print_at_prompt
 from raycons.features.jobs.maps.handle import (
-    SEND_INSTEAD,
     AsyncJob,
     FailedUnit,  # noqa: F401 - see `forward`
     ResultOptions,
@@ -33,14 +32,13 @@ from raycons.features.jobs.maps.results import Results
 from raycons.features.jobs.maps.running_units import RunningUnit  # noqa: F401 - see `forward`
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.jobs.maps.tables.methods import (
-    HasLength,
+    BaseJob,
     export_file,
     parquet_file,
     require_pandas,
 )
 from raycons.runtime.client.blocking import BlockingClient, inherit_docstrings
 from raycons.runtime.client.forwarding import forward
-from raycons.runtime.client.not_picklable import NotPicklable
 from raycons.runtime.client.shell import AsyncClient
 from raycons.util.error_groups import ErrorGroup  # noqa: F401 - see `forward`
 
@@ -50,7 +48,7 @@ if TYPE_CHECKING:
 
 
 @inherit_docstrings(AsyncJob)
-class Job[R](HasLength, NotPicklable):
+class Job[R](BaseJob):
     """A parallel map that keeps running after its program exits.
 
     `cluster.map` and `cluster.job` return it. Iterate over it to get the results. Iteration raises
@@ -75,9 +73,6 @@ class Job[R](HasLength, NotPicklable):
         self._spec = spec
         self._parts = cluster, id, spec, reader
         self._batch: AsyncJob[R] | None = None
-
-    def __repr__(self) -> str:
-        return f"<Job {self.name!r} of {self.total:,} units>"
 
     def _repr_html_(self) -> str | None:
         """Its progress for a notebook, which shows the `repr` if the cluster does not answer."""
@@ -159,9 +154,6 @@ class Job[R](HasLength, NotPicklable):
         if self._batch is None or self._batch._client is not client:  # as after a fork
             self._batch = AsyncJob(client, *self._parts)
         return self._batch
-
-    def _display_name(self) -> str:
-        return SEND_INSTEAD
 
 
 @contextmanager

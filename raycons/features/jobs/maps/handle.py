@@ -53,7 +53,7 @@ from raycons.features.jobs.maps.storage.selection import UnitSelection
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.jobs.maps.tables.items import Items
 from raycons.features.jobs.maps.tables.methods import (
-    HasLength,
+    BaseJob,
     check_has_results,
     export_file,
     parquet_file,
@@ -61,7 +61,6 @@ from raycons.features.jobs.maps.tables.methods import (
 )
 from raycons.features.jobs.maps.waiting import Waiter
 from raycons.runtime.client.calling_thread import in_calling_thread
-from raycons.runtime.client.not_picklable import NotPicklable
 from raycons.runtime.client.notebooks import display_later
 from raycons.runtime.client.paging import checked_group, listing_limit, page_limit
 from raycons.runtime.client.retrying import retry_until_served
@@ -75,8 +74,6 @@ from raycons.util.formatting import DISPLAY_S, html_table
 if TYPE_CHECKING:
     from raycons.features.jobs.maps.tables.building import Counts, Request, Source
     from raycons.features.jobs.maps.tables.destinations import Destination
-
-SEND_INSTEAD = "the cluster and the job's name, and call cluster.job(name) there"
 
 
 class ResultOptions(NamedTuple):
@@ -104,7 +101,7 @@ class FailedUnit(NamedTuple):
     error: BaseException
 
 
-class AsyncJob[R](HasLength, NotPicklable):
+class AsyncJob[R](BaseJob):
     """A parallel map that keeps running after its program exits.
 
     `cluster.map` and `cluster.job` return it. Iterate over it to get the results. Iteration raises
@@ -133,9 +130,6 @@ class AsyncJob[R](HasLength, NotPicklable):
         self._reader = reader
         self._selected: UnitSelection | None = None
         self._waiter = Waiter(client, cluster, id, spec)
-
-    def __repr__(self) -> str:
-        return f"<AsyncJob {self.name!r} of {self.total:,} units>"
 
     def _ipython_display_(self) -> None:
         display_later(self, self._html_table)
@@ -468,9 +462,6 @@ class AsyncJob[R](HasLength, NotPicklable):
         if self._selected is None:
             self._selected = await self._records.shared_selection(self._spec)
         return self._selected
-
-    def _display_name(self) -> str:
-        return SEND_INSTEAD
 
 
 async def retry_until_timeout[T](

@@ -22,7 +22,7 @@ from raycons.features.jobs.maps.starting import BatchStarter
 from raycons.features.jobs.maps.storage.catalogue import BatchCatalog
 from raycons.features.jobs.maps.storage.records import BatchRecords
 from raycons.features.jobs.maps.storage.spec import BatchSpec
-from raycons.features.jobs.maps.tables.methods import HasLength
+from raycons.features.jobs.maps.tables.methods import BaseJob
 from raycons.runtime.client.calling_thread import in_calling_thread
 from raycons.runtime.client.shell import AsyncClient
 
@@ -82,7 +82,7 @@ async def begin_storing_inputs(
 
 def has_batch(inputs: object) -> bool:
     """Whether the inputs are results of another batch, which take time and have their own bar."""
-    return any(isinstance(each, HasLength) for each in iterables_of(inputs))
+    return any(isinstance(each, BaseJob) for each in iterables_of(inputs))
 
 
 def warn_of_other_code(description: str, depth: int) -> None:

@@ -1,4 +1,4 @@
-"""What `Job` and `AsyncJob` share for their tables, without importing numpy, pandas or Arrow."""
+"""What `Job` and `AsyncJob` share, mostly for tables, without importing numpy, pandas or Arrow."""
 
 from __future__ import annotations
 
@@ -9,17 +9,24 @@ from typing import TYPE_CHECKING
 
 from raycons.errors import BadArgument, Unsupported
 from raycons.features.jobs.maps.storage.spec import BatchSpec
+from raycons.runtime.client.not_picklable import NotPicklable
 
 if TYPE_CHECKING:
     from raycons.features.jobs.maps.tables.destinations import Destination
 
 
-class HasLength:
+class BaseJob(NotPicklable):
     """A part of `Job` and `AsyncJob`. It asks no cluster, because `list(batch)` calls `len`."""
 
     name: str
     total: int
     _spec: BatchSpec
+
+    def __repr__(self) -> str:
+        kind = type(self).__name__
+        if self._spec.output:
+            return f"<{kind} {self.name!r} to {self._spec.output}>"
+        return f"<{kind} {self.name!r} of {self.total:,} units>"
 
     def __len__(self) -> int:
         if self._spec.output:  # its units are shards
@@ -30,6 +37,9 @@ class HasLength:
 
     def __bool__(self) -> bool:
         return True  # also without inputs
+
+    def _display_name(self) -> str:
+        return "the cluster and the job's name, and call cluster.job(name) there"
 
 
 def check_has_results(spec: BatchSpec) -> None:
