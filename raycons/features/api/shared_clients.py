@@ -97,7 +97,6 @@ class PooledClient:
     # --- finding the members ----------------------------------------------------------------------
 
     async def _find_addresses(self) -> Mapping[PeerId, Address]:
-        """The members' addresses."""
         cluster_spec = self._reach.cluster_spec
         try:
             return await self._reach.find_addresses()

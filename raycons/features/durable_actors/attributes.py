@@ -76,7 +76,6 @@ class ObjectAttributes:
             self.put(name, _OF_PYDANTIC[name]())
 
     def remove(self, name: str) -> None:
-        """Delete an attribute."""
         if name in self._slots:
             self._slots[name].__delete__(self._object)
         else:

@@ -88,7 +88,6 @@ class MethodThread:
         self._loop.call_soon_threadsafe(self._check_background_changes, context=self._context)
 
     def committed(self, commit: ActorCommit) -> None:
-        """The commit is stored."""
         self._committed += [call.entries for call in commit.calls if call.entries]
 
     def queue(self) -> list[ActorCall]:

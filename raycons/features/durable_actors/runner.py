@@ -270,7 +270,6 @@ class ActorRunner:
 
 
 def _ray_task_id(request: CallRequest) -> str:
-    """The id that Ray gave the call."""
     import ray
 
     read = ray.get_runtime_context().get_task_id

@@ -93,7 +93,6 @@ class WriteBatch(msgspec.Struct):
         self.size_bytes += len(key) + len(value or b"") + 32
 
     def delete_all(self, prefix: bytes) -> None:
-        """Delete all keys with a prefix."""
         self.puts = {key: value for key, value in self.puts.items() if not key.startswith(prefix)}
         self.deletes = {key for key in self.deletes if not key.startswith(prefix)}
         self.ranges.append(prefix)
@@ -152,7 +151,6 @@ class ActorStorage:
         return done.succeeded
 
     async def fields(self) -> dict[str, bytes]:
-        """All fields."""
         start = self.prefix + b"fields/"
         found = await self._kv.range(prefix=start)
         return {entry.key[len(start) :].decode(): entry.value or b"" for entry in found}

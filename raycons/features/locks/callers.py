@@ -129,7 +129,6 @@ class ClaimsByCaller:
                 self._lost.pop(heir, None)
 
     def lost(self, holder: ClaimHandle) -> None:
-        """A claim was lost."""
         if self._lost is None:
             self._lost = weakref.WeakKeyDictionary()
         if holder.owner is not None:

@@ -32,7 +32,6 @@ class TickerService(Service):
 
     @property
     def notes(self) -> tuple[str, ...]:  # type: ignore[override]  # nobody else assigns them
-        """The ticker's warnings."""
         return self._ticker.notes() if self._ticker else ()
 
 

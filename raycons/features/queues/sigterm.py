@@ -103,8 +103,6 @@ class CancellableWait:
 
 
 class _Handler:
-    """The handler of this process."""
-
     def __init__(self) -> None:
         self._loops: list[SigtermStop] = []
         self._installed: Callable[[int, FrameType | None], None] | None = None

@@ -65,7 +65,6 @@ class RecoveryConnection:
             raise
 
     def close(self) -> None:
-        """Close the connection."""
         connection, self._connection = self._connection, None
         if connection is not None:
             connection.pgconn.finish()

@@ -160,7 +160,6 @@ class RecoveryRounds:
             self._asked.discard(address)
 
     async def _add_decisions(self, survey: Survey) -> None:
-        """Add the decisions to the survey."""
         undecided = survey.undecided()
         if undecided:
             decisions = await self.records.decisions(undecided)

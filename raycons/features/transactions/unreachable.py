@@ -59,7 +59,6 @@ class UnreachableDatabases:
         self._following = asyncio.create_task(self._keep_watching(await self.read(), used, until))
 
     def stop(self) -> None:
-        """Stop following."""
         following, self._following = self._following, None
         if following is not None:
             following.cancel()

@@ -115,8 +115,6 @@ class _VersionRecord(msgspec.Struct, frozen=True):
 
 
 class _EarlierResults(msgspec.Struct, frozen=True):
-    """The results of an earlier version."""
-
     version: CodeVersion
     revision: int  # of the change that has ended it; a later `retry` removes its failures
     pages: dict[int, bytes]  # see `DoneBitmap.encode`

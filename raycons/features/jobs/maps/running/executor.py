@@ -71,8 +71,6 @@ def worker_name(spec: BatchSpec) -> str:
 
 @dataclass
 class _RunLocation:
-    """Where a run is."""
-
     number: int = 0  # of the run
     worker: Any = None  # its task or its actor
     instances: ActorPool | None = None  # of an actor
