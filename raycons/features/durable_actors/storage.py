@@ -27,6 +27,7 @@ from raycons.errors import RayconsError
 from raycons.features.durable_actors.results import ResultPage
 from raycons.features.kv.entries import Entry
 from raycons.features.kv.handle import AsyncKv
+from raycons.features.kv.parts import subfolders
 from raycons.features.kv.transactions import allow_on_full_disk
 from raycons.runtime.client.names import quoted, unquoted
 from raycons.runtime.serialization.origins import CodeOrigin, file_of, module_of
@@ -165,14 +166,7 @@ class ActorStorage:
 
     async def maps(self) -> list[str]:
         """The names of all maps that have entries."""
-        start = self.prefix + b"maps/"
-        names: list[str] = []
-        while True:
-            after = start + names[-1].encode() + b"0" if names else start  # "0" comes after "/"
-            found = await self._kv.range(start=after, end=start[:-1] + b"0", limit=1)
-            if not found:
-                return names
-            names.append(found[0].key[len(start) :].partition(b"/")[0].decode())
+        return [name.decode() async for name in subfolders(self._kv, self.prefix + b"maps/")]
 
     async def commit(self, batch: WriteBatch, head: ActorMetadata | None = None) -> None:
         """Commit all changes or none. Raises Superseded if a newer copy has started."""
@@ -264,14 +258,11 @@ async def metadata_page(kv: AsyncKv[bytes], start: str, limit: int) -> Mapping[s
     state.
     """
     found: dict[str, ActorMetadata] = {}
-    first, end = actor_prefix(start) if start else ROOT.encode(), ROOT.encode()[:-1] + b"0"
-    while len(found) < limit and (
-        page := await kv.range(start=first, end=end, limit=1, keys_only=True, counted=False)
-    ):
-        part = page[0].key[len(ROOT) :].partition(b"/")[0]
+    async for part in subfolders(kv, ROOT.encode(), actor_prefix(start) if start else b""):
         if entry := await kv.get_entry(ROOT.encode() + part + b"/head"):
             found[unquoted(part.decode())] = _decode_metadata(entry)
-        first = ROOT.encode() + part + b"0"
+        if len(found) >= limit:
+            break
     return found
 
 

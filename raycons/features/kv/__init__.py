@@ -6,7 +6,7 @@ entries        the results of reads and transactions
 builder        checks keys and values, and builds operations
 pages          reads ranges of any size in parts
 internal_keys  leaves the keys of raycons itself out of ranges
-parts          stores oversized values in parts
+parts          stores oversized values in parts, and lists the subfolders of a prefix
 transactions   conditions, and the steps that depend on them
 queue_steps    transactions that change queues, too
 fencing        writes that depend on a lock or a lease

@@ -1,11 +1,13 @@
-"""Values above the size limit, stored in parts under the keys PREFIX0, PREFIX1, ...
+"""Records that take several keys under one prefix.
 
-The caller stores their number afterwards, so a reader looks only for values that are whole.
+A value above the size limit is stored in parts under the keys PREFIX0, PREFIX1, ... The caller
+stores their number afterwards, so a reader looks only for values that are whole.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 
 from raycons.features.kv.handle import AsyncKv
+from raycons.runtime.state_machines.kv.keys import after_prefix
 
 
 async def put_parts(
@@ -27,3 +29,12 @@ async def get_parts(kv: AsyncKv[bytes], prefix: bytes, count: int) -> bytes | No
             return None
         parts.append(part)
     return b"".join(parts)
+
+
+async def subfolders(kv: AsyncKv[bytes], prefix: bytes, start: bytes = b"") -> AsyncIterator[bytes]:
+    """The names between `prefix` and the next slash, from the key `start` on; one read for each."""
+    start, end = start or prefix, after_prefix(prefix)
+    while found := await kv.range(start=start, end=end, limit=1, keys_only=True, counted=False):
+        name = found[0].key.removeprefix(prefix).partition(b"/")[0]
+        yield name
+        start = after_prefix(prefix + name + b"/")

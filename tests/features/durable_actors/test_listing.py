@@ -1,5 +1,6 @@
-"""The listing of durable actors ends while new ones appear."""
+"""Listings of durable actors, and of their maps, take bounded work."""
 
+import asyncio
 from types import SimpleNamespace
 from typing import Any
 
@@ -31,3 +32,15 @@ def test_only_the_actors_that_existed_are_listed(
     monkeypatch.setattr(storage, "_decode_metadata", lambda entry: entry)
     kv: Any = GrowingKv(*names)
     assert [*storage.list_metadata(kv)] == names
+
+
+def test_maps_are_listed_without_counting_their_entries() -> None:
+    prefix = storage.actor_prefix("a")
+    keys = [prefix + rest for rest in (b"head", b"maps/m/1", b"maps/m/2", b"maps/n/1", b"outcomes")]
+
+    async def first(*, start: bytes, end: bytes, limit: int, counted: bool = True, **_: Any) -> Any:
+        assert not counted, "each start of the actor would count all entries, once for each map"
+        return [SimpleNamespace(key=key) for key in keys if start <= key < end][:limit]
+
+    kv: Any = SimpleNamespace(range=first)
+    assert asyncio.run(storage.ActorStorage(kv, "a").maps()) == ["m", "n"]

@@ -19,13 +19,13 @@ from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.kv.deferred import commit_uncounted
 from raycons.features.kv.fencing import LeaseLike
 from raycons.features.kv.handle import AsyncKv
+from raycons.features.kv.parts import subfolders
 from raycons.features.kv.transactions import Step
 from raycons.runtime.client.names import quoted
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.state_machines.kv.commands import Txn
 
 NAMES = ROOT + b"names/"
-_AFTER_DATA = ROOT + b"data0"  # "0" comes after "/"
 
 
 class BatchCatalog:
@@ -81,14 +81,7 @@ class BatchCatalog:
 
     async def delete_abandoned_drafts(self) -> int:
         """Delete the data of drafts whose programs have ended; returns their number."""
-        kv, after, swept = self._kv, DATA, 0
-        while found := await kv.range(
-            start=after, end=_AFTER_DATA, limit=1, keys_only=True, counted=False
-        ):
-            id = found[0].key.removeprefix(DATA).partition(b"/")[0]
-            swept += await self._delete_draft(id)
-            after = DATA + id + b"0"
-        return swept
+        return sum([await self._delete_draft(id) async for id in subfolders(self._kv, DATA)])
 
     async def keep_deleting_drafts(self) -> None:
         """Delete the data of each draft as soon as its program has ended."""

@@ -1,6 +1,6 @@
 """Inputs together with their results: as pairs, as a DataFrame, and as a file.
 
-methods       checks the arguments of `to_pandas`, `export` and `write_parquet`
+methods       the base of the handles, and the checks of `to_pandas`, `export` and `write_parquet`
 items         the pairs of `batch.items()`
 rows          reads the finished units
 building      builds a DataFrame or a file from them, or the first rows for a notebook
