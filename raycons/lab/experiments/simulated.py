@@ -39,7 +39,7 @@ from raycons.lab.experiments.spec import ExperimentSpec
 from raycons.lab.experiments.workload import Done, Workload, outcome_of, request_of
 from raycons.lab.simulation.environment.network import NetworkConditions
 from raycons.lab.simulation.processes.clients import ClientProcess
-from raycons.lab.simulation.processes.member_process import GROUP, MemberProcess
+from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.tracing import GroupTracer
 from raycons.lab.variants.places import nearest_member
@@ -49,7 +49,7 @@ from raycons.runtime.cluster.settings import ClusterSettings
 from raycons.runtime.cluster.supervision.creation import initial_configuration
 from raycons.runtime.member.clock import time_of_day
 from raycons.runtime.member.monitoring.trace_recorder import TraceRecorder, member_label
-from raycons.runtime.member.opening import bootstrap, key_value_limits, open_engine
+from raycons.runtime.member.opening import key_value_limits
 from raycons.runtime.member.process.object_upkeep import UPKEEP_S
 from raycons.runtime.member.protocol import Action, AddLearner, GetStatus
 from raycons.runtime.objects.process.host import Host
@@ -191,7 +191,7 @@ class _Member(MemberProcess):
         super().__init__(id, world, network, scenario, self._machine, lambda *_: None, duty=duty)
         self.host = f"host-{id}"
         self.log = backend.new_log(id)
-        self._backend = backend
+        self._backend, self._make_replica = backend, backend.spec.make_replica
         backend.configure_disk(id, self.disk)
         self._last_log: MemberLog | None = None
         self._object: ReportingMachine | None = None
@@ -202,12 +202,6 @@ class _Member(MemberProcess):
     def replica(self) -> Any:
         """None while the process is down, and in a proxy leader or a member of CASPaxos."""
         return getattr(self.engine, "replica", None)
-
-    def bootstrap(self, configuration: Configuration) -> None:
-        """Unlike the base class, use `opening.bootstrap`, which also handles CASPaxos."""
-        protocol = self._scenario.protocol
-        bootstrap(self.disk, GROUP, self.id, self.nonce, configuration, protocol, self.duty)
-        self.disk.sync()
 
     def _machine(self, state: State) -> Machine:
         limits = key_value_limits(self._scenario.member)
@@ -239,19 +233,7 @@ class _Member(MemberProcess):
             self._backend.reports.add(news)
 
     def _open_engine(self, random: Random) -> Any:
-        engine: Any = open_engine(
-            group=GROUP,
-            store=self.disk,
-            make_machine=self._machine,
-            ports=self,
-            raft=self._scenario.raft,
-            member=self._scenario.member,
-            random=random,
-            now=self.now,
-            make_replica=self._backend.spec.make_replica,
-            version=self._scenario.version,
-            stamp=self.stamp,
-        )
+        engine = super()._open_engine(random)
         if self._backend.spec.has_leader and self.duty.applies:
             engine.replica.drain = partial(self._drain, engine.replica.drain)
         if self.log is not None:

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from functools import partial
-from random import Random
 from typing import Any
 
 from raycons.consensus.configuration import Configuration, Duty
@@ -288,6 +287,3 @@ class VirtualProxy(GroupMember):
     replica = None
     slow_heartbeats = 0
     logged_configurations = ()
-
-    def _open_engine(self, random: Random) -> ProxyEngine:  # type: ignore[override]
-        return ProxyEngine(group=GROUP, store=self.disk, ports=self, version=self._scenario.version)

@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.lab.simulation.processes import member_process
 from raycons.lab.simulation.scenario import draw
 from raycons.lab.simulation.world import World
+from raycons.runtime.member import opening
 from raycons.runtime.member.engine import Engine
 from raycons.runtime.state_machines.contract import VERSION
 from raycons.selftest.simulation.run import LogRun
@@ -32,7 +32,7 @@ def test_groups_go_over_to_the_next_format_amid_faults(monkeypatch: pytest.Monke
     versions: list[int] = []
     for seed in (3, 4, 6):
         opened: list[tuple[int, int]] = []
-        monkeypatch.setattr(member_process, "Engine", partial(upgrading, opened, 3))
+        monkeypatch.setattr(opening, "Engine", partial(upgrading, opened, 3))
         scenario = draw(World(seed).random("scenario"))
         run = LogRun(seed, msgspec.structs.replace(scenario, voters=3, learners=0, rates=FAULTS))
         outcome = run.execute(12.0)

@@ -22,8 +22,9 @@ from raycons.lab.simulation.world import World
 from raycons.runtime.member.admission import member_greeting, rejection_reason
 from raycons.runtime.member.engine import Engine
 from raycons.runtime.member.links import PeerLinks
+from raycons.runtime.member.opening import bootstrap, open_engine
+from raycons.runtime.member.protocols import MakeReplica
 from raycons.runtime.member.serving.pacing import CLIENT_BYTES
-from raycons.runtime.member.storage.layout import bootstrap
 from raycons.runtime.member.storage.peers import PeerTable
 from raycons.runtime.stamps import SEED_BYTES, make_stamp
 from raycons.runtime.state_machines.contract import Machine, State
@@ -55,6 +56,8 @@ class MemberProcess:
         "_turn_scheduled", "_world", "address", "clock", "destroyed", "disk", "duty", "engine",
         "greeting", "id", "incarnation", "nonce", "paused", "running", "sent", "stays_down",
     )  # fmt: skip
+
+    _make_replica: MakeReplica | None = None  # for a variant of the protocol
 
     def __init__(
         self,
@@ -139,8 +142,8 @@ class MemberProcess:
         )
         self._refresh_addresses()
 
-    def _open_engine(self, random: Random) -> Engine:
-        return Engine(
+    def _open_engine(self, random: Random) -> Any:
+        return open_engine(
             group=GROUP,
             store=self.disk,
             make_machine=self._make_machine,
@@ -149,6 +152,7 @@ class MemberProcess:
             member=self._scenario.member,
             random=random,
             now=self.now,
+            make_replica=self._make_replica,
             version=self._scenario.version,
             stamp=self.stamp,
         )

@@ -35,7 +35,7 @@ class RegisterProcess(GroupMember):
         bootstrap(self.disk, GROUP, self.id, self.nonce, configuration)
         self.disk.sync()
 
-    def _open_engine(self, random: Random) -> RegisterEngine:  # type: ignore[override]
+    def _open_engine(self, random: Random) -> RegisterEngine:
         return RegisterEngine(
             group=GROUP,
             store=self.disk,
@@ -61,7 +61,7 @@ class RegisterMember(RegisterProcess):
 
     # --- life -------------------------------------------------------------------------------------
 
-    def _open_engine(self, random: Random) -> RegisterEngine:  # type: ignore[override]
+    def _open_engine(self, random: Random) -> RegisterEngine:
         engine = super()._open_engine(random)
         storage = engine.acceptor.registers
         age, epoch = engine.proposer.state.age, engine.config_manager.epoch

@@ -8,10 +8,10 @@ import pytest
 
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role
 from raycons.lab.simulation.environment.network import Network, NetworkConditions
-from raycons.lab.simulation.processes import member_process
 from raycons.lab.simulation.processes.clients import ClientProcess
 from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.world import World
+from raycons.runtime.member import opening
 from raycons.runtime.member.engine import Engine
 from raycons.runtime.member.protocol import Action, AddLearner, ReserveId
 from raycons.runtime.state_machines.contract import VERSION, State
@@ -107,7 +107,7 @@ class Script:
 def release_0_7() -> Iterator[None]:
     """Members that start meanwhile stay at format 6, and store void changes."""
     with find("void-change-stored").applied(), pytest.MonkeyPatch.context() as patch:
-        patch.setattr(member_process, "Engine", lambda **it: Engine(**it | {"version": 6}))
+        patch.setattr(opening, "Engine", lambda **it: Engine(**it | {"version": 6}))
         yield
 
 
