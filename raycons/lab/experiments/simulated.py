@@ -44,7 +44,6 @@ from raycons.lab.simulation.scenario import Scenario
 from raycons.lab.simulation.tracing import GroupTracer
 from raycons.lab.variants.places import nearest_member
 from raycons.lab.variants.runner import count_message
-from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.cluster.settings import ClusterSettings
 from raycons.runtime.cluster.supervision.creation import initial_configuration
 from raycons.runtime.member.clock import time_of_day
@@ -337,30 +336,13 @@ class _Client(ClientProcess):
 
 
 def _scenario(settings: ClusterSettings, network: NetworkConditions, think_s: float) -> Scenario:
-    """A scenario without the faults and the clients of a campaign."""
     return Scenario(
         has_object=settings.state_machine,
         voters=settings.replicas,
-        learners=0,
-        clients=0,
-        work={},
-        stale_share=0.0,
-        concurrency=0,
-        keys=0,
         think_s=think_s,
-        value_bytes=0,
-        timeout_s=0.0,
-        lease_s=0.0,
-        drift=0.0,
-        jumps=False,
-        turn_s=0.0,
         sync_s=SYNC_S,
         weather=network,
         raft=settings.raft,
         member=settings.member,
-        client=ClientSettings(),
-        keep_revisions=0,
-        rates={},
-        bends={},
         protocol=settings.protocol,
     )

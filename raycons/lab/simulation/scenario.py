@@ -81,31 +81,31 @@ OPERATION_WEIGHTS: dict[str, float] = {
 LEASE_DRIFT = 0.04  # the most that clocks drift if there are leases: less than half the margin
 
 
-class Scenario(msgspec.Struct, frozen=True):
-    """What one seed has drawn."""
+class Scenario(msgspec.Struct, frozen=True, kw_only=True):
+    """What one seed has drawn. The defaults are those of an experiment: no faults or workload."""
 
     voters: int
-    learners: int  # at the start; with the voters, at most seven
-    clients: int
-    work: dict[str, float]  # weights of the kinds of operations
-    stale_share: float  # of the reads
-    concurrency: int  # operations that a client has in progress at once
-    keys: int
+    learners: int = 0  # at the start; with the voters, at most seven
+    clients: int = 0
+    work: dict[str, float] = {}  # weights of the kinds of operations
+    stale_share: float = 0.0  # of the reads
+    concurrency: int = 0  # operations that a client has in progress at once
+    keys: int = 0
     think_s: float  # mean pause between a client's operations
-    value_bytes: int  # the size of the larger values
-    timeout_s: float  # of a client's operation
-    lease_s: float
-    drift: float  # clocks run between 1 - drift and 1 + drift
-    jumps: bool  # whether clocks may jump ahead
-    turn_s: float  # how long a member collects events for a turn; 0: one turn for each event
+    value_bytes: int = 0  # the size of the larger values
+    timeout_s: float = 0.0  # of a client's operation
+    lease_s: float = 0.0
+    drift: float = 0.0  # clocks run between 1 - drift and 1 + drift
+    jumps: bool = False  # whether clocks may jump ahead
+    turn_s: float = 0.0  # how long a member collects events for a turn; 0: a turn for each event
     sync_s: float
     weather: NetworkConditions
     raft: RaftSettings
     member: MemberSettings
-    client: ClientSettings
-    keep_revisions: int  # old revisions that are kept from compaction
-    rates: dict[str, float]  # of each kind of fault, per second
-    bends: dict[str, float]  # the probability of a bend at each bent point
+    client: ClientSettings = ClientSettings()
+    keep_revisions: int = 0  # old revisions that are kept from compaction
+    rates: dict[str, float] = {}  # of each kind of fault, per second
+    bends: dict[str, float] = {}  # the probability of a bend at each bent point
     protocol: str = "raft"
     window: int = 0  # as in a Configuration
     quorums: Kind = "majority"
