@@ -7,7 +7,7 @@ another had returned must have a later place.
 """
 
 from bisect import bisect_right
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from itertools import compress
 from typing import Any, NamedTuple
 
@@ -154,13 +154,9 @@ class Oracle:
                 return LeasesRenewed(())
             case Append():
                 longer = self._append_as_put(operation)
-                if isinstance(longer, Failed):
-                    return longer
-                self.revision += 1
-                self._put(longer)
-                return PutDone(self.revision)
+                return longer if isinstance(longer, Failed) else Oracle._execute(self, longer)
             case Delete():
-                deleted = self._delete_keys(self._keys(operation.key, operation.end))
+                deleted = self._delete_keys(_in_range(self._present, operation.key, operation.end))
                 return DeleteDone(self.revision, deleted)
             case CompareAndSwap():
                 pair = self._present.get(operation.key)
@@ -205,7 +201,7 @@ class Oracle:
                 changed = True
                 results.append(PutDone(self.revision))
             elif isinstance(step, Delete):
-                keys = self._keys(step.key, step.end)
+                keys = _in_range(self._present, step.key, step.end)
                 self._remove(keys)
                 changed = changed or bool(keys)
                 self.revision = before + changed
@@ -264,11 +260,6 @@ class Oracle:
             self._present[key] = pair
         self._versions.setdefault(key, []).append((self.revision, pair))
 
-    def _keys(self, start: bytes, end: bytes | None) -> list[bytes]:
-        if end is None:
-            return [start] if start in self._present else []
-        return sorted(key for key in self._present if key >= start and (not end or key < end))
-
     # --- questions --------------------------------------------------------------------------------
 
     def _value_at(self, key: bytes, revision: int) -> KeyValue | None:
@@ -281,14 +272,7 @@ class Oracle:
         return versions[place - 1][1] if place else None
 
     def _read(self, question: Range, revision: int) -> RangeDone:
-        if question.end is None:
-            keys = [question.key]
-        else:
-            keys = sorted(
-                key
-                for key in self._versions
-                if key >= question.key and (not question.end or key < question.end)
-            )
+        keys = _in_range(self._versions, question.key, question.end)
         found = [self._value_at(key, revision) for key in keys]
         pairs = tuple(pair for pair in found if pair is not None)
         return RangeDone(revision, pairs, len(pairs), False)
@@ -303,6 +287,12 @@ class Oracle:
         expected = self._read(question, got.revision)
         if got != expected:
             raise Violation("linearizability", f"a read returned {got}, not {expected}")
+
+
+def _in_range(keys: Collection[bytes], start: bytes, end: bytes | None) -> list[bytes]:
+    if end is None:
+        return [start] if start in keys else []
+    return sorted(key for key in keys if key >= start and (not end or key < end))
 
 
 def operation_token(operation: AnyOperation) -> bytes | None:

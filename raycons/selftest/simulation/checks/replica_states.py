@@ -10,22 +10,14 @@ by a checksum over its pairs.
 
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Protocol
 
 from raycons.consensus.quorum import Index
 from raycons.lab.simulation.world import Violation
-from raycons.runtime.state_machines.contract import Command, Machine, Notify, State, Table
+from raycons.runtime.member.storage.state import WriteBehindState
+from raycons.runtime.state_machines.contract import Command, Machine, Notify, Table
 
 Changes = dict[tuple[int, bytes], bytes | None]  # the new value by table and key; None: deleted
 FIRST, LAST = b"", b"\xff" * 64  # before and after all keys
-
-
-class AppliedState(State, Protocol):
-    """A state that records the last applied entry."""
-
-    @property
-    def applied(self) -> tuple[int, int]:
-        """Index and term of the last entry that it holds."""
 
 
 class StateChecker:
@@ -74,7 +66,7 @@ class StateChecker:
 class RecordingState:
     """Wraps a state machine's `State`, and collects the changes of each entry."""
 
-    def __init__(self, state: AppliedState, who: str, states: StateChecker) -> None:
+    def __init__(self, state: WriteBehindState, who: str, states: StateChecker) -> None:
         self._state = state
         self._who = who
         self._states = states
