@@ -23,7 +23,7 @@ A write with an unknown outcome may exist or not, but at most once.
 import hashlib
 import re
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -82,19 +82,16 @@ class Ledger:
         number = len(outcomes)
         outcomes.append(UNKNOWN)  # until there is an answer; this remains after a cancellation
         pairs = (
-            (f"{self.prefix}{LEDGER}{client:03d}/{number:08d}", unique_value(client, number)),
-            (f"{self.prefix}{TALLY}{client:03d}", b"%d" % number),
+            (self._entry(client, number), unique_value(client, number)),
+            (self._tally(client), b"%d" % number),
         )
-        try:
-            revision = await self._commit(cluster, pairs)
-        except NotApplied:
-            outcomes[number] = REFUSED
-        except OutcomeUnknown:
-            pass
-        else:
-            outcomes[number] = revision
-            return True
-        return False
+        return await record_outcome(outcomes, lambda: self._commit(cluster, pairs))
+
+    def _entry(self, client: int, number: int) -> str:
+        return f"{self.prefix}{LEDGER}{client:03d}/{number:08d}"
+
+    def _tally(self, client: int) -> str:
+        return f"{self.prefix}{TALLY}{client:03d}"
 
     async def _commit(self, cluster: AsyncCluster, pairs: Sequence[tuple[str, bytes]]) -> int:
         """Set the keys in one transaction; returns its revision."""
@@ -118,6 +115,17 @@ class Ledger:
         """The numbers of acknowledged, unknown and refused writes."""
         kinds = Counter(min(one, 1) for outcomes in self.outcomes for one in outcomes)
         return kinds[1], kinds[UNKNOWN], kinds[REFUSED]
+
+
+async def record_outcome(outcomes: list[int], write: Callable[[], Awaitable[int]]) -> bool:
+    """Make the last of these writes, and record its outcome; returns whether it succeeded."""
+    try:
+        outcomes[-1] = await write()
+    except NotApplied:
+        outcomes[-1] = REFUSED
+    except OutcomeUnknown:
+        pass
+    return outcomes[-1] > 0
 
 
 async def entries(cluster: AsyncCluster, prefix: str = "") -> AsyncIterator[LedgerEntry]:

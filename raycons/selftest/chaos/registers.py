@@ -22,17 +22,14 @@ from typing import Any
 from raycons.aio import AsyncCluster
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.consensus.quorum import QuorumSystem
-from raycons.errors import NotApplied, OutcomeUnknown
 from raycons.lab.chaos.ledger import (
-    LEDGER,
-    REFUSED,
-    TALLY,
     UNKNOWN,
     Ledger,
     LedgerEntry,
     TallyEntry,
     entry_proofs,
     proof,
+    record_outcome,
     unique_value,
 )
 from raycons.lab.chaos.proofs import MAX_ATTEMPTS, PAUSE_S, Proof
@@ -57,21 +54,16 @@ class RegisterLedger(Ledger):
         self.outcomes[client].append(UNKNOWN)
         self.tallies[client].append(UNKNOWN)
         entry, tally = self._entry(client, number), self._tally(client)
+        value = unique_value(client, number)
         done = await asyncio.gather(
-            _put(cluster, entry, unique_value(client, number), self.outcomes[client]),
-            _put(cluster, tally, b"%d" % number, self.tallies[client]),
+            record_outcome(self.outcomes[client], lambda: cluster.kv().put(entry, value)),
+            record_outcome(self.tallies[client], lambda: cluster.kv().put(tally, b"%d" % number)),
         )
         return all(done)
 
     def _writes(self) -> list[tuple[int, int]]:
         """The client and the number of each write."""
         return [(client, n) for client, each in enumerate(self.outcomes) for n in range(len(each))]
-
-    def _entry(self, client: int, number: int) -> str:
-        return f"{self.prefix}{LEDGER}{client:03d}/{number:08d}"
-
-    def _tally(self, client: int) -> str:
-        return f"{self.prefix}{TALLY}{client:03d}"
 
     async def proofs(self, cluster: AsyncCluster) -> list[Proof]:
         """Compare the clients' record with the cluster's state, key by key."""
@@ -103,17 +95,6 @@ class RegisterLedger(Ledger):
         names = [self._entry(*one) for one in self._writes()]
         names += [self._tally(client) for client in range(len(self.tallies))]
         await _gather_limited([kv.delete(name) for name in [*names, *others]])
-
-
-async def _put(cluster: AsyncCluster, key: str, value: bytes, outcomes: list[int]) -> bool:
-    """Put a key, and record the outcome of the last write; returns whether it was acknowledged."""
-    try:
-        outcomes[-1] = await cluster.kv().put(key, value)
-    except NotApplied:
-        outcomes[-1] = REFUSED
-    except OutcomeUnknown:
-        pass
-    return outcomes[-1] > 0
 
 
 async def _gather_limited[T](asked: list[Awaitable[T]]) -> list[T]:
