@@ -28,8 +28,7 @@ explanations    the critical path of each operation
 outages         the periods in which clients waited
 elections       the phases of elections, and the steps that led to them
 terms           terms and ballots as values that sort
-verdict         the result of a check
-zones           a fast linearizability check for puts of unique values
+verdict         the result of a check, which needs no search for puts of unique values
 picture         roles, faults, throughput and latency over time
 log_grid        the logs, as in the figures of the Raft paper
 """

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from raycons.lab import Experiment
-from raycons.lab.experiments.zones import find_conflict
+from raycons.lab.experiments.verdict import find_conflict
 from raycons.verify import Operation, check
 
 

@@ -4,6 +4,5 @@ ledger    the class
 model     one plain instance of it, with which members and clients must agree
 clients   install the class, call it, and upgrade it
 hazards   calls that kill members
-hosts     slow threads, and the record of deaths
-run       one seed
+run       one seed, on hosts with slow threads
 """

@@ -1,5 +1,6 @@
 """One seed of a group that replicates a user's class, with all faults and invariants of its log."""
 
+import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -17,7 +18,7 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.lab.simulation.processes.clients import WorkloadClient
 from raycons.lab.simulation.processes.member_process import MemberProcess
 from raycons.lab.simulation.scenario import Scenario, draw_seed
-from raycons.lab.simulation.world import World
+from raycons.lab.simulation.world import Violation, World
 from raycons.runtime.member.process.object_upkeep import ObjectUpkeep, decisions
 from raycons.runtime.member.storage.state import WriteBehindState
 from raycons.runtime.objects.machine import ObjectMachine
@@ -40,7 +41,6 @@ from raycons.runtime.store.memory import MemoryStore
 from raycons.selftest.simulation.members import VirtualMember
 from raycons.selftest.simulation.objects import hazards
 from raycons.selftest.simulation.objects.clients import ObjectClient
-from raycons.selftest.simulation.objects.hosts import SimulatedHost
 from raycons.selftest.simulation.objects.model import ObjectModel
 from raycons.selftest.simulation.phases import SeedResult
 from raycons.selftest.simulation.run import LogRun
@@ -70,6 +70,48 @@ EXPECTED_EVENTS = (
 )
 LOOK_S = 0.1
 PATIENCE_S = 2.5  # for a moment at which it may drop the call
+DELAYS_S = 0.0, 0.0, 0.0, 0.002, 0.002, 0.05, 0.05, 0.3, 0.3, 1.0  # of a host's thread
+
+
+class SimulatedHost(Host):
+    """Does a snapshot, a restore or an upgrade at once, or later, as a member's thread does."""
+
+    interrupts = (KeyboardInterrupt, hazards.Died, Violation)
+
+    def __init__(self, world: World, member: MemberProcess, record: deaths.DeathRecord) -> None:
+        super().__init__()
+        self._world, self._member, self._incarnation = world, member, member.incarnation
+        self._random = world.random(f"host {member.id} {member.incarnation}")
+        self._pending: list[Callable[[], None]] = []
+        self._deaths = record
+        self.progress, self.stops = record.words, record.stops()
+        self.step_bytes = self._random.choice([1000, 4000, self.step_bytes])
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether its process still runs."""
+        return self._member.running and self._member.incarnation == self._incarnation
+
+    def resume(self, id: int) -> None:
+        self._deaths.resume(self.stops.pop(id))
+
+    def stamp(self) -> bytes:
+        return self._member.stamp()
+
+    def start(self, work: Callable[[], None]) -> None:
+        self._pending.append(work)
+        if delay_s := self._random.choice(DELAYS_S):
+            self._world.after(delay_s, self._finish)
+        else:
+            self._finish(None)
+
+    def wait(self, is_done: Callable[[], bool], at_most_s: float = math.inf) -> None:
+        if at_most_s == math.inf:
+            self._finish(None)
+
+    def _finish(self, _: None) -> None:
+        while self._pending and self.is_alive:
+            self._pending.pop(0)()
 
 
 class Copy(NamedTuple):
