@@ -60,7 +60,6 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def id(self) -> EntryId:
-        """The entry's id."""
         return EntryId(self.index, self.term)
 
 

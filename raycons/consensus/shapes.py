@@ -21,7 +21,7 @@ from raycons.errors import BadArgument
 
 
 class Majorities(msgspec.Struct, frozen=True, array_like=True, tag="majority"):
-    """More than half of the voters, however many there are."""
+    """More than half of the voters, however many there are. All shapes have these methods."""
 
     def system(self, voters: Collection[ReplicaId]) -> QuorumSystem:
         """The quorums of these voters."""
@@ -58,19 +58,15 @@ class Sizes(msgspec.Struct, frozen=True, array_like=True, tag="sizes"):
     accept: int
 
     def system(self, voters: Collection[ReplicaId]) -> QuorumSystem:
-        """The quorums of these voters."""
         return Flexible(voters, prepare=self.prepare, accept=self.accept)
 
     def replacing(self, old: ReplicaId, new: ReplicaId) -> Shape:
-        """The shape with `new` in place of `old`."""
         return self
 
     def adding(self, id: ReplicaId) -> Shape | None:
-        """The shape with one more voter."""
         return Sizes(self.prepare + 1, self.accept)
 
     def removing(self, id: ReplicaId, left: int) -> Shape | None:
-        """The shape without this voter; `left` voters remain."""
         return Sizes(max(1, self.prepare - 1), min(self.accept, left))
 
     def __str__(self) -> str:
@@ -88,11 +84,9 @@ class Rows(msgspec.Struct, frozen=True, array_like=True, tag="rows"):
     rows: tuple[tuple[ReplicaId, ...], ...]
 
     def system(self, voters: Collection[ReplicaId]) -> QuorumSystem:
-        """The quorums of these voters."""
         return Grid(self.rows)
 
     def replacing(self, old: ReplicaId, new: ReplicaId) -> Shape:
-        """The shape with `new` in place of `old`."""
         return Rows(tuple(tuple(new if id == old else id for id in row) for row in self.rows))
 
     def adding(self, id: ReplicaId) -> Shape | None:
@@ -117,19 +111,15 @@ class Weights(msgspec.Struct, frozen=True, array_like=True, tag="weights"):
     weights: tuple[tuple[ReplicaId, int], ...]
 
     def system(self, voters: Collection[ReplicaId]) -> QuorumSystem:
-        """The quorums of these voters."""
         return Weighted(dict(self.weights))
 
     def replacing(self, old: ReplicaId, new: ReplicaId) -> Shape:
-        """The shape with `new` in place of `old`."""
         return Weights(tuple((new if id == old else id, weight) for id, weight in self.weights))
 
     def adding(self, id: ReplicaId) -> Shape | None:
-        """The shape with one more voter."""
         return Weights((*self.weights, (id, 1)))
 
     def removing(self, id: ReplicaId, left: int) -> Shape | None:
-        """The shape without this voter; `left` voters remain."""
         return Weights(tuple(pair for pair in self.weights if pair[0] != id))
 
     def __str__(self) -> str:

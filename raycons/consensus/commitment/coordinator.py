@@ -116,7 +116,6 @@ class Coordinator:
         self._recorded = False  # whether the cluster holds the outcome
 
     def begin(self) -> list[Request]:
-        """Start the commit."""
         asked: list[End | Prepare] = [End(name) for name in self._readers]
         if not self._alone:
             asked += [Prepare(name) for name in self._writers]

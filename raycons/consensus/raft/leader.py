@@ -242,7 +242,6 @@ class Leader(LeaderState):
     # --- reads ------------------------------------------------------------------------------------
 
     def read(self, read: ReadContext | Remote, now: float) -> None:
-        """Start a linearizable read."""
         self.wake(now)
         self.reads.add(read, now)
 

@@ -63,7 +63,6 @@ class Log:
 
     @property
     def base_time_us(self) -> int:
-        """The replicated time of the base entry."""
         return self._base_time_us
 
     def term_starts(self) -> list[tuple[Index, Term]]:
@@ -133,7 +132,6 @@ class Log:
         return entries
 
     def last_time_us(self) -> int:
-        """The replicated time of the last entry."""
         if self.last_index == self.base.index:
             return self._base_time_us
         return self.slice(self.last_index, self.last_index, 1)[0].time_us

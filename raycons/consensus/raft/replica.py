@@ -87,7 +87,6 @@ class RaftReplica(RaftState):
     # --- transitions ------------------------------------------------------------------------------
 
     def become_follower(self, leader: ReplicaId, now: float, reason: str) -> None:
-        """Follow `leader` (0: unknown) in the current term."""
         if self.role == "follower" and self.leader == leader:
             return
         ended, self.leadership = self.leadership, None
@@ -181,7 +180,6 @@ class RaftReplica(RaftState):
             assert kind in _TO_LEADER, kind  # an answer that arrives after the leadership
 
     def durable(self, number: WriteNumber, now: float) -> None:
-        """Write `number` and all before it are on disk."""
         has_more = self.note_durable(number, now)
         if self.role == "candidate":
             self.election.count_own_vote(now)
@@ -197,7 +195,6 @@ class RaftReplica(RaftState):
             self.election.leader_connection_dropped(now)
 
     def tick(self, now: float) -> None:
-        """A deadline may have passed."""
         if self.leadership is not None:
             self.leadership.tick(now)
         elif now >= self.timer.deadline:
@@ -206,7 +203,6 @@ class RaftReplica(RaftState):
             self.follower.reads.expire(now)
 
     def next_deadline(self) -> float:
-        """When `tick` should be called next, if nothing else happens before."""
         if self.halted:
             return NEVER
         if self.leadership is not None:
@@ -216,7 +212,6 @@ class RaftReplica(RaftState):
         return self.timer.deadline
 
     def drain(self, now: float) -> list[Effect]:
-        """The effects of all events since the last drain."""
         if self.leadership is not None:
             self.leadership.drain(now)
         else:
@@ -228,13 +223,11 @@ class RaftReplica(RaftState):
     # --- requests; see the contract ---------------------------------------------------------------
 
     def propose(self, data: bytes, machine: int, version: int, now: float) -> EntryId | Refusal:
-        """Append a command."""
         if self.leadership is None:
             return self.not_leader()
         return self.leadership.propose(data, machine, version, now)
 
     def read(self, context: ReadContext, now: float) -> None:
-        """Start a linearizable read."""
         if self.leadership is None:
             self.follower.reads.add(context)
         else:
@@ -266,17 +259,14 @@ class RaftReplica(RaftState):
 
     @property
     def newest_entry(self) -> EntryId:
-        """The last entry of the log."""
         return self.log.last
 
     @property
     def incoming(self) -> int:
-        """The snapshot that is being received; 0: none."""
         return self.follower.snapshot.id
 
     @property
     def progress(self) -> Mapping[ReplicaId, Progress]:
-        """The followers of a leader."""
         return {} if self.leadership is None else self.leadership.progress
 
     def replicated_time_us(self, now: float) -> int:
@@ -286,11 +276,9 @@ class RaftReplica(RaftState):
         return self.leadership.replicated_time_us(now)
 
     def streams_to(self, peer: ReplicaId) -> bool:
-        """Whether `peer` still needs a snapshot."""
         progress = self.progress.get(peer)
         return progress is not None and progress.mode is Mode.SNAPSHOT
 
     def position_of(self, peer: ReplicaId) -> Index:
-        """The index up to which `peer` is known to have the log; 0: unknown."""
         progress = self.progress.get(peer)
         return 0 if progress is None else progress.match

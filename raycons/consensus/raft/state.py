@@ -92,7 +92,6 @@ class RaftState(ReplicaState):
 
     @property
     def lease_s(self) -> float:
-        """How long a promise to a leader lasts; 0 without leases."""
         return self.configuration.lease_s
 
     def peers(self) -> list[ReplicaId]:
@@ -122,11 +121,9 @@ class RaftState(ReplicaState):
         return quorum.can_still_win(self.configuration.halves, refused)
 
     def can_commit_with(self, members: Collection[ReplicaId]) -> bool:
-        """Whether these members are enough to commit an entry."""
         return quorum.has_quorum(self.configuration.halves, members)
 
     def could_serve(self, granted: Collection[ReplicaId]) -> bool:
-        """Whether these members are enough to elect a leader, and to commit its entries."""
         return self.elected_by(granted) and self.can_commit_with(granted)
 
     def quorum_index(self, acknowledged: Mapping[ReplicaId, int]) -> int:

@@ -89,7 +89,6 @@ class EtcdClient:
         return ""
 
     async def aclose(self) -> None:
-        """Close all connections."""
         for line in self._lines.values():
             await line.channel.close()
 
@@ -104,7 +103,6 @@ class EtcdClient:
         return await self._pick_channel().call(name, CALL_TIMEOUT_S, fields)
 
     async def revision(self) -> int:
-        """The present revision."""
         return int((await self._call("Range", key=b"\0")).header.revision)
 
     async def get(self, key: str) -> bytes | None:
@@ -113,7 +111,6 @@ class EtcdClient:
         return bytes(found.kvs[0].value) if found.kvs else None
 
     async def put(self, key: str, value: bytes) -> None:
-        """Set a key."""
         await self._call("Put", key=key.encode(), value=value)
 
     async def put_all(self, pairs: Sequence[tuple[str, bytes]]) -> int:

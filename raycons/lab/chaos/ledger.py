@@ -104,7 +104,6 @@ class Ledger:
         return audit(self.outcomes, found, await tallies(cluster, self.prefix))
 
     async def compare(self, cluster: AsyncCluster) -> Proof:
-        """Check that all replicas are equal."""
         return await check_replicas_equal(cluster)
 
     async def clear(self, cluster: AsyncCluster, others: Iterable[str]) -> None:

@@ -61,7 +61,6 @@ class Namespaces:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The addresses of the hosts, in order."""
         return tuple(self._names)
 
     def __enter__(self) -> Self:

@@ -144,7 +144,6 @@ class RayMember:
         return info
 
     async def observe(self, *, with_log: bool = False) -> Observation:
-        """Fetch the member's news."""
         sent_s = boottime()
         seen: Observation = await self.call("observe", with_log)
         self.offset_s = self._clock.add(sent_s, seen.at_s, boottime())
@@ -176,7 +175,6 @@ class RayMember:
         return at_s
 
     def note_crash(self, at_s: float, text: str = "") -> None:
-        """Record that the process is gone."""
         if not self.is_down:
             self.note(at_s, Kind.CRASHED, text)
             if self._watcher:

@@ -167,7 +167,6 @@ class Host:
     # For the back end. Each call raises NodeError if the user's code fails.
 
     def start(self, now: float) -> Effects:
-        """Initialize the node."""
         self._effects = self._call(now, "__init__", (), {})
         changes = self._effects.changes
         effects = self._call(now, "on_start", (), {})
@@ -178,7 +177,6 @@ class Host:
         return effects
 
     def deliver(self, now: float, sender: str, kind: str, fields: dict[str, Any]) -> Effects:
-        """Handle a message."""
         if type(fields) is _MutableFields:
             names, fields = fields.names, dict(fields)
             for name in names:

@@ -86,11 +86,9 @@ class RegisterLedger(Ledger):
         return [*entry_proofs(self.outcomes, found), tally_proof(self.tallies, tallied)]
 
     async def compare(self, cluster: AsyncCluster) -> Proof:
-        """Check that the replicas agree as far as required."""
         return await check_replicas_agree(cluster, self.prefix)
 
     async def clear(self, cluster: AsyncCluster, others: Iterable[str]) -> None:
-        """Delete all written keys, and the `others`."""
         kv = cluster.kv()
         names = [self._entry(*one) for one in self._writes()]
         names += [self._tally(client) for client in range(len(self.tallies))]

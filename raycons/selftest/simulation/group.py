@@ -25,7 +25,6 @@ class Group:
         self._events = events
 
     def count_event(self, name: str, fields: dict[str, Any]) -> None:
-        """Count an event of a member."""
         if name == "role-changed":
             self._events[f"became-{fields['role']}"] += 1
             if fields["reason"] in COUNTED_REASONS:

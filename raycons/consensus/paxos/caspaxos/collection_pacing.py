@@ -45,9 +45,7 @@ class StepTimer:
         self._rtt.observe(self._began, now)
 
     def note_success(self) -> None:
-        """A collection has completed."""
         self._doublings = max(self._doublings - 1, 0)
 
     def note_timeout(self) -> None:
-        """The deadline has passed."""
         self._doublings = min(self._doublings + 1, MAX_DOUBLINGS)

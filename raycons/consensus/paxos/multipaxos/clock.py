@@ -26,7 +26,6 @@ class LeaderClock:
         self._is_established = False  # whether an entry of this leader is chosen
 
     def read_us(self, now: float) -> int:
-        """The replicated time now."""
         return self._from_us + int((now - self._since) * 1e6)
 
     def stamp_us(self, open_slots: int, now: float) -> int:

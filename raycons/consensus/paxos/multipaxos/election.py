@@ -169,7 +169,6 @@ class Election:
             timer.retry_quick_campaign(now)
 
     def end_pre_vote(self) -> None:
-        """This replica is no pre-candidate any more."""
         self.pre_vote = None
 
     # --- campaigns --------------------------------------------------------------------------------

@@ -279,7 +279,6 @@ class MultiPaxosReplica(PaxosState):
         return self.election.campaign
 
     def durable(self, number: WriteNumber, now: float) -> None:
-        """Write `number` and all before it are on disk."""
         proposals = self.note_durable(number, now)
         if self.role == "candidate":
             self._campaign().count_own_promise(now)
@@ -296,7 +295,6 @@ class MultiPaxosReplica(PaxosState):
             self.election.leader_connection_dropped(now)
 
     def tick(self, now: float) -> None:
-        """A deadline may have passed."""
         if self.leadership is not None:
             self.leadership.tick(now)
         elif now >= self.timer.deadline:
@@ -322,7 +320,6 @@ class MultiPaxosReplica(PaxosState):
         return self.timer.deadline
 
     def drain(self, now: float) -> list[Effect]:
-        """The effects of all events since the last drain."""
         learner = self.learner
         if self.commit + 1 in self.chosen:
             self.advance(now)  # after a restart
@@ -356,7 +353,6 @@ class MultiPaxosReplica(PaxosState):
         return self.leadership.propose(data, machine, version, now)
 
     def read(self, context: ReadContext, now: float) -> None:
-        """Start a linearizable read."""
         if self.leadership is None:
             self.learner.reads.add(context)
         else:
@@ -366,14 +362,12 @@ class MultiPaxosReplica(PaxosState):
 
     @property
     def pending(self) -> bool:
-        """Whether a drain is needed."""
         if self.unwritten or self.outbox.is_pending():
             return True
         return self.leadership is not None and self.leadership.has_unsent()
 
     @property
     def ballot(self) -> str:
-        """The promised ballot in readable form."""
         return ballot_text(self.term)
 
     @property
@@ -388,12 +382,10 @@ class MultiPaxosReplica(PaxosState):
 
     @property
     def incoming(self) -> int:
-        """The snapshot that is being received; 0: none."""
         return self.learner.incoming.id
 
     @property
     def progress(self) -> Mapping[ReplicaId, Progress]:
-        """The followers of a leader."""
         return {} if self.leadership is None else self.leadership.progress
 
     def last_used_slot(self) -> Index:
@@ -407,10 +399,8 @@ class MultiPaxosReplica(PaxosState):
         return self.leadership.clock.read_us(now)
 
     def streams_to(self, peer: ReplicaId) -> bool:
-        """Whether `peer` still needs a snapshot."""
         return peer in self.learner.outgoing.streams
 
     def position_of(self, peer: ReplicaId) -> Index:
-        """The slot up to which `peer` is known to have the log; 0: unknown."""
         progress = self.progress.get(peer)
         return max(self.learner.fetched.get(peer, 0), 0 if progress is None else progress.known)

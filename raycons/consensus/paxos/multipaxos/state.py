@@ -143,7 +143,6 @@ class PaxosState(ReplicaState):
 
     @property
     def lease_s(self) -> float:
-        """How long a promise to a leader lasts; 0 without leases."""
         return max([era.configuration.lease_s for era in self.eras])
 
     def new_era(self, slot: Index, configuration: Configuration) -> Era:

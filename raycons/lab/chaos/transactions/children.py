@@ -80,7 +80,6 @@ class ChildProcess:
         return self.ask(question)
 
     def output_tail(self) -> str:
-        """The end of the program's output."""
         return " / ".join(self._log.read_text(errors="replace").splitlines()[-3:])
 
     def signal(self, number: int, only: int | None = None) -> int:

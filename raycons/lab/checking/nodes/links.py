@@ -28,7 +28,6 @@ class Message(msgspec.Struct, frozen=True, gc=False, cache_hash=True):
 
     @property
     def route(self) -> tuple[str, str, str]:
-        """The sender, the receiver and the kind."""
         return self.sender, self.to, self.kind
 
 
@@ -44,13 +43,11 @@ class Links:
         self._latest: dict[tuple[str, str], int] = {}  # the position of the last delivery
 
     def send(self, message: Message) -> None:
-        """Record a new message."""
         sent = self._sent.setdefault((message.sender, message.to), [])
         self._positions[message], self.undelivered[message] = len(sent), None
         sent.append(message)
 
     def deliver(self, message: Message) -> None:
-        """Record a delivery."""
         self.undelivered.pop(message, None)
         self._latest[message.sender, message.to] = self._positions[message]
 

@@ -37,7 +37,6 @@ class Schedule:
         self._probes, self._probed = self._read_share > 0 and self._chance(0.6), 0
 
     def run(self, max_steps: int | None = None) -> None:
-        """Take the steps."""
         if self._chance(0.1):  # a protocol can also get stuck in its first round
             self._max_steps = self._random.choice([0, 1, 2, 4]) * len(self._members)
         self._max_steps = min(self._max_steps, max_steps or self._max_steps)

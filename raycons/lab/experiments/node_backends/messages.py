@@ -41,7 +41,6 @@ class ClientReply(_Message, frozen=True):
 
     @property
     def request(self) -> int:
-        """The id of the request."""
         return self.reply.request_id
 
 

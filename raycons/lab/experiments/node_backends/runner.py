@@ -127,7 +127,6 @@ class NodeRunner:
         self._call(self.host.start)
 
     def connected(self, peer: ReplicaId) -> None:
-        """A connection to a peer is open."""
         for message in self._buffered.pop(peer, ()):
             self._ports.send(peer, message)
 

@@ -33,7 +33,6 @@ class Step(NamedTuple):
 
     @property
     def place(self) -> tuple[int, bool]:
-        """Its position in the order."""
         return self.id, not (isinstance(self.what, MethodCall) and self.what.is_write)
 
 

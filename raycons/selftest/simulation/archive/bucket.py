@@ -34,7 +34,6 @@ class Objects:
         return True
 
     def delete(self, name: str) -> None:
-        """Delete an object."""
         self.contents.pop(name, None)
         self._changed()
 

@@ -79,7 +79,6 @@ class SimulatedDisks:
 
     @property
     def revision(self) -> int:
-        """That of the state."""
         return self._state.machine.revision
 
     def keys(self) -> set[bytes]:

@@ -62,7 +62,6 @@ class RegisterInvariants:
         self.took_effect: Callable[[bytes], None] = lambda value: None
 
     def chain(self, key: Key) -> RegisterChain:
-        """The chain of a key."""
         chain = self.chains.get(key)
         if chain is None:
             chain = self.chains[key] = RegisterChain(key, self._max_value_bytes)
@@ -207,7 +206,6 @@ class RegisterInvariants:
             self.took_effect(value)
 
     def before_erase(self, id: ReplicaId, key: Key, register: Register | None) -> None:
-        """An acceptor is about to erase a register."""
         chain = self.chain(key)
         if register is None or not register.deleted or register.accepted not in chain.released:
             raise Violation(

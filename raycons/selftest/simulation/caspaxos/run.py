@@ -47,7 +47,6 @@ class RegisterReconfigurer(Reconfigurer[RegisterMember]):
         self._ids: set[ReplicaId] = set()  # that either reconfigurer has reserved
 
     def start(self) -> None:
-        """Start both reconfigurers."""
         super().start()
         self._double.start()
 

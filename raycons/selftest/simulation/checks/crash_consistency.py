@@ -104,7 +104,6 @@ class DiskChecker:
     # --- batches ----------------------------------------------------------------------------------
 
     def on_written(self, batch: Batch) -> None:
-        """The store has written a batch."""
         # A header or log base is the last operation of its batch, or followed only by a hard state.
         keys = self._keys
         for _, space, key, _ in reversed(batch.operations):

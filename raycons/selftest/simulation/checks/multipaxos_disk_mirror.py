@@ -110,7 +110,6 @@ class MultiPaxosDiskMirror(DiskMirror[PaxosWrite]):
     # --- what the replica writes ------------------------------------------------------------------
 
     def persist(self, write: PersistAccepted) -> None:
-        """Follow a `PersistAccepted` effect."""
         promised = 0
         if write.hard_state is not None:
             promised = self.promised = write.hard_state.term
@@ -150,7 +149,6 @@ class MultiPaxosDiskMirror(DiskMirror[PaxosWrite]):
             del known[0]
 
     def on_compacted(self, base: EntryId) -> None:
-        """The log was compacted up to `base`."""
         self.base = base
         self._forget_through(base.index)
 

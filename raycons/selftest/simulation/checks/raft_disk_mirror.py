@@ -54,7 +54,6 @@ class RaftDiskMirror(DiskMirror[RaftWrite]):
 
     @property
     def last_index(self) -> Index:
-        """Where the log ends."""
         return self.base.index + len(self.terms)
 
     @property
@@ -114,7 +113,6 @@ class RaftDiskMirror(DiskMirror[RaftWrite]):
             )
 
     def append(self, entry: Entry) -> None:
-        """The log grows by one entry."""
         self.terms.append(entry.term)
         if entry.kind == EntryKind.CONFIGURATION:
             configuration = decode_configuration(entry.data)
@@ -153,7 +151,6 @@ class RaftDiskMirror(DiskMirror[RaftWrite]):
         self._writes.append(RaftWrite(write.number, base, write.hard_state))
 
     def on_compacted(self, base: EntryId) -> None:
-        """The log was compacted up to `base`."""
         del self.terms[: base.index - self.base.index]
         self.base = base
         while len(self.configurations) > 1 and self.configurations[1][0] <= base.index:

@@ -56,7 +56,6 @@ class RaftLocalStateChecker(LocalStateChecker):
     # --- messages ---------------------------------------------------------------------------------
 
     def on_acknowledged(self, id: ReplicaId, message: Appended) -> None:
-        """A replica sends an acknowledgement."""
         word = (id, message.term)
         self._acknowledged[word] = max(self._acknowledged.get(word, 0), message.matched)
 

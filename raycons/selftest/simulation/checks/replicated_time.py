@@ -32,7 +32,6 @@ class ReplicatedTimeChecker:
         self._proposed_at[id] = now + self._jumps_s
 
     def on_applied(self, entries: Sequence[Entry], now: float) -> None:
-        """A member applies these entries."""
         for entry in entries:
             proposed_at = self._proposed_at.pop(entry.id, None)
             if proposed_at is None or entry.kind != EntryKind.COMMAND:

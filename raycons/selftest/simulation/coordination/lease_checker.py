@@ -72,7 +72,6 @@ class LeaseChecker:
     # --- what the log says ------------------------------------------------------------------------
 
     def on_granted(self, lease: int, owner: bytes) -> None:
-        """The lease was granted."""
         self._leases[lease] = LeaseRecord(int(owner), self._world.now)
 
     def on_revoked(self, lease: int, *, ran_out: bool) -> None:
@@ -122,7 +121,6 @@ class LeaseChecker:
     # --- reports of the clients -------------------------------------------------------------------
 
     def on_revoke_sent(self, lease: int) -> None:
-        """The owner of a lease sends a request to end it."""
         self._leases[lease].given_back = True
 
     def on_renewed(self, lease: int, sent_at: float) -> None:
@@ -178,7 +176,6 @@ class LeaseChecker:
         self._believed.pop(claim, None)
 
     def on_died(self, client: LeaseOwner) -> None:
-        """A client's process has ended."""
         for claim in [claim for claim, each in self._believed.items() if each is client]:
             del self._believed[claim]
 

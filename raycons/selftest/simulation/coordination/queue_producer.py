@@ -47,7 +47,6 @@ class QueueProducer:
         self._schedule = ScheduleState(-1, 0, 0)  # as it last saw it, which may be outdated
 
     def begin_action(self) -> None:
-        """Begin an action."""
         random, unique = self._random, self._client.unique_value
         kind = random.random()
         if kind < 0.1:

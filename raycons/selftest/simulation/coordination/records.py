@@ -60,7 +60,6 @@ class ModelQueue:
         return None
 
     def take(self, time_us: int) -> Item | None:
-        """Take the next item."""
         work = self.first_free(time_us)
         if work is None:
             return None

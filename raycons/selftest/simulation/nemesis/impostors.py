@@ -68,7 +68,6 @@ class ImpostorInjector:
         self._world.after(self._random.uniform(0.5, 3.0), self._end, impostor)
 
     def end_all(self) -> None:
-        """End the current impostor, if there is one."""
         if self._living is not None:
             self._end(self._living)
 

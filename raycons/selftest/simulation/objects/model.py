@@ -202,7 +202,6 @@ class ObjectModel:
         self._denied.add(call)
 
     def on_result(self, call: Call, outcome: CallOutcome) -> None:
-        """A client has got the outcome of its call."""
         if self._applied.get(call) != outcome.id:
             raise Violation("durability", f"{call} was acknowledged, but is not call {outcome.id}")
         self._compare("a client", self._results[outcome.id], outcome)

@@ -119,5 +119,4 @@ class DecisionStore:
         self._leases.pop(id, None)
 
     def live_coordinators(self) -> set[CoordinatorId]:
-        """The coordinators whose leases have not ended."""
         return {id for id, end in self._leases.items() if end > self._world.now}
