@@ -140,10 +140,10 @@ def test_a_status_does_not_wait_for_a_ray_that_has_ended(
     silent_head: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def status(members: member_actors.MemberActors, *_: object) -> dict[str, Any]:
-        del members._handles[1]
+        members._handles.pop(1, None)
         return {"id": 1, "state": "gone", "reason": "its actor is dead"}
 
-    monkeypatch.setattr(member_actors.MemberActors, "_status", status)
+    monkeypatch.setattr(member_actors.MemberActors, "status", status)
     monkeypatch.setattr(monitoring, "MEMBERS_S", 0.1)
     monkeypatch.setattr(
         "raycons.runtime.cluster.member_statuses.probe", AsyncMock(side_effect=OSError)
