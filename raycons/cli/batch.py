@@ -27,6 +27,7 @@ from raycons.cli.session import connected, running_option
 from raycons.errors import BadArgument, OutputUnreachable
 from raycons.util.error_groups import ErrorGroup
 from raycons.util.formatting import format_job_state, printable
+from raycons.util.structs import struct_from
 
 if TYPE_CHECKING:
     from raycons.features.api.blocking import Cluster
@@ -191,21 +192,8 @@ def _to_json(batch: Job[Any]) -> BatchJson:
     progress = batch.progress()
     state = "reading" if progress.reading else "finishing" if progress.finishing else "running"
     state = "waiting" if progress.trouble else state
-    return BatchJson(
-        batch.name,
-        "finished" if progress.finished else "cancelled" if progress.cancelled else state,
-        progress.done,
-        progress.failed,
-        progress.total,
-        progress.per_second,
-        progress.left_s,
-        progress.trouble,
-        progress.straggler,
-        progress.output,
-        progress.estimated,
-        progress.retries,
-        progress.retry_errors,
-    )
+    state = "finished" if progress.finished else "cancelled" if progress.cancelled else state
+    return struct_from(BatchJson, progress, name=batch.name, state=state)
 
 
 def _table(found: Sequence[BatchJson]) -> RenderableType:

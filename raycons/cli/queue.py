@@ -24,6 +24,7 @@ from raycons.cli.queue_work import CODECS, as_bytes, encode_text, run_worker
 from raycons.cli.session import connected, running_option
 from raycons.util.error_groups import ErrorGroup, most_varied
 from raycons.util.formatting import printable, shortened
+from raycons.util.structs import struct_from
 
 if TYPE_CHECKING:
     from raycons.features.api.blocking import Cluster
@@ -248,7 +249,7 @@ def _overview(cluster: Cluster) -> Overview:
         for q in lengths
     ]
     planned = [
-        ScheduleJson(*each[:-1], each.next.isoformat() if each.next else None, each.paused)
+        struct_from(ScheduleJson, each, next=each.next.isoformat() if each.next else None)
         for each in cluster.schedules()
     ]
     return Overview(queues, planned)

@@ -13,7 +13,6 @@ The files are in reading order. Those up to `pages` do no I/O.
     charts      plots the time series of `history`
     pages       renders a document with `templates/`; `static/` has the CSS and the script
     cache       lets all open pages share each query
-    replicated_class  the name, version and trouble of the cluster's class
     connection  the cluster's handle and health; reconnects after a stop
     sampling    reads the progress of batches, within a budget
     listings    reads the views that are a single page of rows

@@ -1,9 +1,11 @@
-"""Decides what needs attention."""
+"""Decides what needs attention. A replicated class can stop while all members serve."""
 
 from collections.abc import Iterable, Iterator
 
-from raycons.dashboard.documents import BatchRow, Level, Member, Problem, QueueRow
+from raycons.dashboard.documents import BatchRow, Level, Member, Problem, QueueRow, ReplicatedClass
 from raycons.dashboard.formatting import counted, duration, url
+from raycons.runtime.cluster.objects import ObjectStatus
+from raycons.runtime.cluster.status import ClusterStatus
 
 MAX_OF_A_KIND = 5
 ARCHIVE_LAG_S = 10.0  # it is usually below 2
@@ -104,3 +106,45 @@ def _first(found: list[Problem], more: str, link: str) -> list[Problem]:
 def errors_first(problems: Iterable[Problem]) -> list[Problem]:
     """The errors and then the warnings, each in their order."""
     return sorted(problems, key=lambda each: each.level != "error")
+
+
+def class_of(status: ClusterStatus) -> ReplicatedClass | None:
+    """The name and version of the class, as in `raycons status`; None if the cluster has none."""
+    copies = _copies(status)
+    named = [each for each in copies if each.name]  # a copy that is being restored has no name
+    if not (named or any(map(_stop_reasons, copies))):
+        return None
+    latest = max(named or copies, key=lambda each: each.last_call)
+    stopped = sum(bool(_stop_reasons(each)) for each in copies)
+    return ReplicatedClass(
+        name=latest.name or "The class",
+        version=latest.version,
+        stopped=2 * stopped >= len(copies) or any(each.divergence for each in copies),
+    )
+
+
+def class_trouble(status: ClusterStatus) -> str:
+    """A few words if the class takes no calls; otherwise ""."""
+    found = class_of(status)
+    return f"{found.name} has stopped" if found and found.stopped else ""
+
+
+def class_problems(status: ClusterStatus) -> tuple[list[Problem], list[str]]:
+    """The notes that say why copies of the class have stopped, as errors; and the other notes."""
+    found = class_of(status)
+    reasons = {reason for each in _copies(status) for reason in _stop_reasons(each)}
+    grave = [note for note in status.notes if any(reason in note for reason in reasons)]
+    problems = [
+        Problem("error", "class", found.name, it, url("consensus")) for it in grave if found
+    ]
+    return problems, [note for note in status.notes if note not in grave]
+
+
+def _copies(status: ClusterStatus) -> list[ObjectStatus]:
+    return [each.state_machine for each in status.replicas if each.state_machine]
+
+
+def _stop_reasons(copy: ObjectStatus) -> list[str]:
+    """As the notes of the cluster word them."""
+    call = f"stopped at call {copy.stopped_at}," if copy.stopped_at else ""
+    return [*filter(None, (call, copy.divergence, copy.dormant))]

@@ -22,6 +22,7 @@ from raycons.features.jobs.maps.inputs.digests import key_digest
 from raycons.features.jobs.maps.units import StoredUnit, UnitReader
 from raycons.util.formatting import brief
 from raycons.util.masking import masked
+from raycons.util.structs import struct_from
 
 MAX_RUNNING = 20  # units that are shown
 MAX_LATEST = 10  # results
@@ -168,20 +169,15 @@ def _unit_details(reader: UnitReader, unit: StoredUnit, max_length: int) -> doc.
     input = as_text(unit.pickled_input, max_length) if unit.pickled_input else "<a large input>"
     result = as_text(unit.pickled_result, max_length) if unit.pickled_result else "<a large result>"
     key = unit.key if isinstance(unit.key, str) else repr(unit.key)
-    return doc.UnitDetails(
+    return struct_from(
+        doc.UnitDetails,
+        unit,
         batch=reader.batch.name,
-        number=unit.number,
         is_shard=is_shard,
         key=None if unit.key is None else plain_text(key, max_length),
-        state=unit.state,
         input=listings.shard_text(unit.pickled_input) if is_shard else input,
         result=result if unit.state == "done" and not is_shard else None,
         error=plain_text(unit.error, max_length),
         traceback=listings.traceback_text(unit.traceback),
-        attempts=unit.attempts,
-        host=unit.host,
-        pid=unit.pid,
         age_s=unit.age_s if unit.stored_at is None else max(time.time() - unit.stored_at, 0.0),
-        code_version=unit.code_version,
-        is_other_code=unit.is_other_code,
     )

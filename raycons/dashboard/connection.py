@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.config import WITH_A_LOG
+from raycons.dashboard.attention import class_trouble
 from raycons.dashboard.documents import Health, State
-from raycons.dashboard.replicated_class import class_trouble
 from raycons.errors import ClusterNotFound, RayconsError, Unavailable
 from raycons.runtime.cluster.status import ClusterStatus
 from raycons.runtime.cluster.troubles import CUT_OFF

@@ -27,6 +27,7 @@ from raycons.runtime.cluster.deadline import with_deadline
 from raycons.util.error_groups import ErrorGroup
 from raycons.util.formatting import shortened
 from raycons.util.masking import HIDDEN, is_secret, masked
+from raycons.util.structs import struct_from
 
 Read = Callable[[Connection, Query], Awaitable[Any]]
 
@@ -41,10 +42,9 @@ LOCK_KINDS = ("election", "lock", "rwlock", "semaphore")
 _AFTER_INTERNAL = INTERNAL[:-1] + b"0"  # "0" comes after "/"
 
 
-def converted[D](values: Iterable[Any], kind: type[D]) -> list[D]:
+def converted[D: doc.Document](values: Iterable[object], kind: type[D]) -> list[D]:
     """Documents with the attributes of the same names."""
-    names = kind.__struct_fields__  # type: ignore[attr-defined]
-    return [kind(**{name: getattr(each, name) for name in names}) for each in values]
+    return [struct_from(kind, each) for each in values]
 
 
 def input_text(pickled: bytes) -> str:
@@ -66,26 +66,15 @@ def traceback_text(traceback: str) -> str:
 
 def failure_group(group: ErrorGroup, units: list[doc.FailedInput]) -> doc.FailureGroup:
     """A group of failures, with the first of them."""
-    return doc.FailureGroup(
-        id=group.id,
-        error=plain_text(group.error, ERROR_CHARS),
-        traceback=traceback_text(group.traceback),
-        count=group.count,
-        units=units,
-    )
-
-
-def retry_errors(groups: Iterable[ErrorGroup]) -> list[doc.RetryError]:
-    """The errors of attempts that will be tried again."""
-    return [doc.RetryError(error=it.error, count=it.count) for it in groups]
+    error, traceback = plain_text(group.error, ERROR_CHARS), traceback_text(group.traceback)
+    return struct_from(doc.FailureGroup, group, error=error, traceback=traceback, units=units)
 
 
 def queue_rows(queues: Iterable[QueueStats]) -> list[doc.QueueRow]:
     """The lengths of some queues."""
     return [
-        msgspec.structs.replace(row, retry_errors=retry_errors(each.retry_errors))
+        struct_from(doc.QueueRow, each, retry_errors=converted(each.retry_errors, doc.RetryError))
         for each in queues
-        for row in converted([each], doc.QueueRow)
     ]
 
 

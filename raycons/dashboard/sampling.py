@@ -10,9 +10,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from raycons.aio import AsyncJob
-from raycons.dashboard.documents import BatchRow
-from raycons.dashboard.listings import retry_errors
+from raycons.dashboard.documents import BatchRow, RetryError
+from raycons.dashboard.listings import converted
 from raycons.errors import JobDeleted
+from raycons.util.structs import struct_from
 
 # In one round:
 MAX_NEW = 200  # batches that it has never read
@@ -65,7 +66,9 @@ class BatchSampler:
             self.done += max(0, progress.done - before.done)
             self.failed += max(0, progress.failed - before.failed)
         self._last[batch.name] = now, batch
-        row = self.rows[batch.name] = BatchRow(
+        row = self.rows[batch.name] = struct_from(
+            BatchRow,
+            progress,
             name=batch.name,
             state=(
                 "finished" if progress.finished
@@ -73,16 +76,7 @@ class BatchSampler:
                 else "blocked" if progress.trouble
                 else "running"
             ),
-            total=progress.total,
-            done=progress.done,
-            failed=progress.failed,
-            per_second=progress.per_second,
-            left_s=progress.left_s,
             blocked_reason=progress.trouble,
-            straggler=progress.straggler,
-            output=progress.output,
-            estimated=progress.estimated,
-            retries=progress.retries,
-            retry_errors=retry_errors(progress.retry_errors),
+            retry_errors=converted(progress.retry_errors, RetryError),
         )  # fmt: skip
         return row

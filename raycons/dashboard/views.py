@@ -21,12 +21,12 @@ from raycons.dashboard.connection import Connection
 from raycons.dashboard.history import RATE_STEPS, History
 from raycons.dashboard.listings import ROWS, SLOW_S, TIMEOUT_S, converted, queue_rows
 from raycons.dashboard.parameters import Missing, Query
-from raycons.dashboard.replicated_class import class_of, class_problems
 from raycons.dashboard.sampling import BatchSampler
 from raycons.features.jobs.maps.units import UnitReader
 from raycons.features.queues.stats import QueuePage
 from raycons.runtime.cluster.status import ClusterStatus
 from raycons.util.error_groups import ErrorGroup, group_id, most_varied
+from raycons.util.structs import struct_from
 
 PROMPT_S = 0.2  # a view that was read before waits no longer for a new reading
 FIRST_S = 3.0  # and this long for its first
@@ -179,7 +179,7 @@ class Views:
         status, totals = self._last_status(), self._totals.value
         batches = [*self._sampler.rows.values()]
         members = converted(status.replicas, doc.Member)
-        problems, notes = class_problems(status)
+        problems, notes = attention.class_problems(status)
         problems += *attention.of_members(members, notes), *attention.of_batches(batches)
         if archive := status.archive:
             cause = archive.trouble
@@ -191,7 +191,7 @@ class Views:
         serving = sum(each.state == "serving" and not each.isolated for each in members)
         return doc.Overview(
             problems=attention.errors_first(problems),
-            state_machine=class_of(status),
+            state_machine=attention.class_of(status),
             members=len(members),
             serving=serving if self._connection.is_open else 0,
             leader=status.leader,
@@ -214,13 +214,10 @@ class Views:
             for each in member.elections
         )
         now = time.monotonic()
-        return doc.Consensus(
-            protocol=status.protocol,
-            leader=status.leader,
-            term=status.term,
-            tolerates=status.tolerates,
+        return struct_from(
+            doc.Consensus,
+            status,
             tolerates_hosts=status.tolerates_machines,
-            fault_injection=status.fault_injection,
             members=converted(status.replicas, doc.Member),
             notes=[*status.notes],
             archive_lag_s=status.archive.lag_s if status.archive else None,
@@ -306,10 +303,4 @@ class Views:
 
 
 def _counts(page: QueuePage) -> doc.Counts:
-    return doc.Counts(
-        queues=page.count,
-        free=page.free,
-        taken=page.taken,
-        delayed=page.delayed,
-        failed=page.failed,
-    )
+    return struct_from(doc.Counts, page, queues=page.count)

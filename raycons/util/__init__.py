@@ -11,6 +11,7 @@ nesting        limits the nesting of commands, values and JSON, whatever the sta
 numeric        converts numbers of any type to `int` and `float`
 rtt            estimates a round-trip time, and derives timeouts from it
 spreadsheets   keeps text in a CSV file from becoming a formula
+structs        copies the attributes of an object into a struct
 tasks          waits that asyncio lacks
 thread_locks   locks that Ctrl-C cannot leave held
 """
