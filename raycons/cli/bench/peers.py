@@ -7,8 +7,8 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 
 from raycons.cli.output import text
-from raycons.lab.bench.suite.records import Result, Spread, spread
-from raycons.lab.report.content.peers import Ratio, not_interleaved, ratios, ratios_with_one_client
+from raycons.lab.bench.suite.records import Result, Spread
+from raycons.lab.report.content.peers import not_interleaved, ratios, ratios_with_one_client
 
 THROUGHPUT, LATENCY = "operations_per_second", "p50_ms"
 
@@ -47,17 +47,14 @@ def rows(results: Sequence[Result]) -> tuple[Row, ...]:
     """One row for each result."""
     further = {figure: ratios_with_one_client(results, figure) for figure in (THROUGHPUT, LATENCY)}
     compared = {
-        figure: {ratio.other.case.name: _rounded(ratio) for ratio in ratios(results, figure)}
-        | {ratio.ours.case.name: _rounded(ratio) for ratio in further[figure]}
+        figure: {
+            ratio.other.case.name: ratio.spread.rounded(3) for ratio in ratios(results, figure)
+        }
+        | {ratio.ours.case.name: ratio.spread.rounded(3) for ratio in further[figure]}
         for figure in (THROUGHPUT, LATENCY)
     }
     rivals = {ratio.ours.case.name: ratio.other.case.subject for ratio in further[THROUGHPUT]}
     late = {result.case.name: result.problem for result in not_interleaved(results)}
-
-    def figure(result: Result, name: str) -> Spread | None:
-        values = result.values(name)
-        return spread(values) if values else None
-
     return tuple(
         Row(
             subject=result.case.subject,
@@ -69,9 +66,7 @@ def rows(results: Sequence[Result]) -> tuple[Row, ...]:
             durable=result.case.durable,
             asked_with=str(result.case.parameters.get("client", "")),
             rounds=len(result.rounds),
-            operations_per_second=figure(result, THROUGHPUT),
-            p50_ms=figure(result, LATENCY),
-            p99_ms=figure(result, "p99_ms"),
+            **result.spreads(operations_per_second=3, p50_ms=3, p99_ms=3),
             throughput_ratio=compared[THROUGHPUT].get(result.case.name),
             p50_ratio=compared[LATENCY].get(result.case.name),
             ratios_to=rivals.get(result.case.name, ""),
@@ -79,10 +74,6 @@ def rows(results: Sequence[Result]) -> tuple[Row, ...]:
         )
         for result in results
     )
-
-
-def _rounded(ratio: Ratio) -> Spread:
-    return Spread(*(round(one, 3) for one in ratio.spread))
 
 
 def render_comparison(report: PeerReport) -> RenderableType:

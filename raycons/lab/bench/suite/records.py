@@ -191,6 +191,14 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
         """What is measured; equal for the same case in two runs, whatever its name."""
         return self.family, self.subject, frozenset(self.parameters.items())
 
+    def parameters_without(self, *names: str) -> dict[str, str | int | float]:
+        return {name: value for name, value in self.parameters.items() if name not in names}
+
+    @property
+    def is_load(self) -> bool:
+        """Whether it is a closed or an open loop of raycons's clients, without a fault."""
+        return self.family in ("throughput", "rate")
+
     @property
     def is_simulated(self) -> bool:
         """Whether a grid ran it in virtual time, where throughput has no limit."""
@@ -269,18 +277,24 @@ class Spread(msgspec.Struct, frozen=True):
     min: float
     max: float
 
+    def __iter__(self) -> Iterator[float]:
+        return iter((self.median, self.min, self.max))
+
+    @classmethod
+    def of(cls, values: Sequence[float]) -> Spread:
+        return cls(statistics.median(values), min(values), max(values))
+
+    def rounded(self, digits: int) -> Spread:
+        return Spread(*(round(value, digits) for value in self))
+
 
 def spread(values: Sequence[float], digits: int = 3) -> Spread:
-    """The median, least and greatest of some values.
+    """The median, least and greatest of some values, rounded.
 
     >>> spread([3.0, 1.0, 2.0])
     Spread(median=2.0, min=1.0, max=3.0)
     """
-    return Spread(
-        round(statistics.median(values), digits),
-        round(min(values), digits),
-        round(max(values), digits),
-    )
+    return Spread.of(values).rounded(digits)
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
@@ -308,6 +322,11 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     def values(self, figure: str) -> list[float]:
         """The values of one figure, from all rounds that have it."""
         return [each.figures[figure] for each in self.rounds if figure in each.figures]
+
+    def spread(self, figure: str) -> Spread:
+        """The `value` of a measured figure, with the range of its rounds."""
+        values = self.values(figure)
+        return Spread(self.value(figure), min(values), max(values))
 
     def spreads(self, **digits: int) -> dict[str, Spread | None]:
         """The spread of each of these figures, to so many decimals; None if no round has it."""

@@ -12,7 +12,7 @@ The measuring function is a parameter, so tests need no cluster.
 
 import datetime
 import random
-from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -41,6 +41,7 @@ from raycons.lab.bench.suite.records import (
     Violation,
 )
 from raycons.lab.bench.suite.upgrading import CODE_DIGESTS, is_upgrade, upgrade_folder
+from raycons.util.grouping import group_by
 
 # These must not change between the rounds of a suite, which would not be comparable.
 SAME_ENVIRONMENT = (
@@ -168,9 +169,8 @@ def _in_order(plan: Plan, number: int) -> Sequence[PlannedCase]:
 
 def _shuffled(plan: Plan, number: int) -> list[PlannedCase]:
     """Shuffle the cases for each round, so that none always follows the same heavy one."""
-    groups: dict[Hashable, list[PlannedCase]] = {}
-    for planned in random.Random(number).sample(plan.cases, len(plan.cases)):
-        groups.setdefault(planned.group, []).append(planned)
+    cases = random.Random(number).sample(plan.cases, len(plan.cases))
+    groups = group_by(cases, lambda planned: planned.group)
     # Overloads and faults come last, because their traces would disturb other loads.
     for group in groups.values():
         group.sort(key=lambda planned: {"rate": 1, "election": 2}.get(planned.case.family, 0))

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 import msgspec
 
 from raycons.errors import BadArgument
-from raycons.lab.bench.suite.records import Family, Result, ResultStore, Spread
+from raycons.lab.bench.suite.records import Family, ResultStore, Spread
 from raycons.lab.bench.suite.statistics import with_statistics
 
 
@@ -33,11 +33,6 @@ class SuiteSummary(msgspec.Struct, frozen=True):
         return sum(bool(case.problem) and not case.absent for case in self.cases)
 
 
-def _spread(result: Result, figure: str) -> Spread:
-    values = result.values(figure)
-    return Spread(*(round(one, 4) for one in (result.value(figure), min(values), max(values))))
-
-
 def summarize_suite(records: ResultStore) -> SuiteSummary:
     """The median, minimum and maximum of every figure of a suite."""
     suite = records.suite()
@@ -49,7 +44,7 @@ def summarize_suite(records: ResultStore) -> SuiteSummary:
         except BadArgument:  # the report names the damaged samples
             result = stored
         names = dict.fromkeys(name for taken in result.rounds for name in taken.figures)
-        figures = {name: _spread(result, name) for name in names}
+        figures = {name: result.spread(name).rounded(4) for name in names}
         case, rounds = result.case, len(result.rounds)
         cases.append(
             CaseSummary(case.name, rounds, figures, result.problem, result.absent, case.family)

@@ -15,10 +15,8 @@ same run can.
 
 import enum
 from collections.abc import Sequence
-from statistics import median
-from typing import NamedTuple
 
-from raycons.lab.bench.suite.records import Result
+from raycons.lab.bench.suite.records import Spread
 
 MIN_ROUNDS = 3
 MIN_CHANGE = 0.05
@@ -33,28 +31,6 @@ class Significance(enum.StrEnum):
     SAME = "within the noise"
     UNKNOWN = "with too few rounds"
     INCOMPARABLE = "not comparable"  # the measure has changed, or the protocol has become unsafe
-
-
-class Spread(NamedTuple):
-    """The median of a figure's rounds, with the smallest and the largest."""
-
-    median: float
-    min: float
-    max: float
-
-
-def spread(values: Sequence[float]) -> Spread:
-    """The median, the minimum and the maximum of at least one value.
-
-    >>> spread([3.0, 1.0, 2.0])
-    Spread(median=2.0, min=1.0, max=3.0)
-    """
-    return Spread(median(values), min(values), max(values))
-
-
-def figure_spread(result: Result, figure: str) -> Spread:
-    """The value of a measured figure, with the range of its rounds."""
-    return spread(result.values(figure))._replace(median=result.value(figure))
 
 
 def differ(old: Spread, new: Spread, *, is_simulated: bool) -> bool:
@@ -82,7 +58,7 @@ def compare_rounds(
     """
     if min(len(before), len(after)) < MIN_ROUNDS:
         return Significance.UNKNOWN
-    old, new = spread(before), spread(after)
+    old, new = Spread.of(before), Spread.of(after)
     if not differ(old, new, is_simulated=is_simulated):
         return Significance.SAME
     rose = new.median > old.median

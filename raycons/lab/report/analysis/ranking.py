@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raycons.lab.bench.suite.records import AUTO, Case, Result, case_digest
+from raycons.lab.bench.suite.records import AUTO, Case, Result, Spread, case_digest
 from raycons.lab.bench.suite.statistics import is_sustained
 from raycons.lab.report.analysis.locations import at_location
 from raycons.lab.report.analysis.lower_bounds import is_lower_bound
-from raycons.lab.report.analysis.noise import Spread, differ, figure_spread
+from raycons.lab.report.analysis.noise import differ
 from raycons.lab.report.analysis.searches import THROUGHPUT, at_common_rate, is_search
 from raycons.lab.report.analysis.violations import MARK
 from raycons.lab.report.elements.formatting import Value, missing_reason, stored_case
@@ -61,7 +61,7 @@ class Setup(NamedTuple):
     @property
     def within_budget(self) -> bool | None:
         """Whether it has shown that it holds `max_p99_ms`; None without a budget."""
-        if self.case.max_p99_ms is None or not any(map(_is_load, self.results)):
+        if self.case.max_p99_ms is None or not any(it.case.is_load for it in self.results):
             return None
         return not self.problem and self.scores[P99][0].value <= self.case.max_p99_ms
 
@@ -87,7 +87,7 @@ class Ranking(NamedTuple):
 
 def rankings(reading: LoadedSuite) -> list[Ranking]:
     """A ranking for each workload of a labeled run."""
-    loads = [*filter(_is_load, reading.results)]
+    loads = [result for result in reading.results if result.case.is_load]
     faults = [result for result in reading.results if result.case.family == "election"]
     cases = [stored_case(result.case) for result in loads or faults]
     varied = [
@@ -125,17 +125,9 @@ def lost_place(result: Result) -> str:
     return str(stored_case(result.case).parameters.get("down", ""))
 
 
-def _is_load(result: Result) -> bool:
-    return result.case.family in ("throughput", "rate")
-
-
-def _without_failures(case: Case) -> dict[str, Value]:
-    return {name: value for name, value in case.parameters.items() if name not in FAILURES}
-
-
 def _cluster_key(result: Result) -> Hashable:
     """A fault is measured without a search, so a search is no part of the key."""
-    given = _without_failures(stored_case(result.case)).items()
+    given = stored_case(result.case).parameters_without(*FAILURES).items()
     kept = (it for it in given if it[0] != "max_p99_ms" and it != (RATE, AUTO))
     return result.case.subject, frozenset(kept)
 
@@ -143,7 +135,7 @@ def _cluster_key(result: Result) -> Hashable:
 def _measure(result: Result) -> str:
     """Only a search, or a closed loop of nearby clients on Ray, finds a limit of throughput."""
     case = result.case
-    if not _is_load(result):
+    if not case.is_load:
         return FAILOVER
     is_latency = case.is_simulated or case.locations or case.max_p99_ms or RATE in case.parameters
     return P99 if is_latency and case.parameters.get(RATE) != AUTO else THROUGHPUT
@@ -152,8 +144,8 @@ def _measure(result: Result) -> str:
 def _setup(
     results: Sequence[Result], measure: str, planned: dict[str, int], unmeasured: Collection[str]
 ) -> Setup:
-    loads = [result for result in results if _is_load(result) and result.rounds]
-    faults = [result for result in results if not _is_load(result)]
+    loads = [result for result in results if result.case.is_load and result.rounds]
+    faults = [result for result in results if not result.case.is_load]
     steady = [result for result in loads if result.values("p99_ms") and not is_search(result)]
     places = ((it, place) for it in steady for place in it.case.locations or [""])
     scores = {
@@ -165,9 +157,9 @@ def _setup(
         ),
     }
     first = results[0].case
-    case = replace(first, parameters=_without_failures(first))
+    case = replace(first, parameters=first.parameters_without(*FAILURES))
     problems = [(problem, it) for it in results if (problem := _problem(it, measure))]
-    is_known = not any(_is_load(it) or measure == FAILOVER for _, it in problems)
+    is_known = not any(it.case.is_load or measure == FAILOVER for _, it in problems)
     worst = scores[measure][0] if is_known else None
     if mark := MARK.search(case.subject):
         return Setup(case, results, scores, worst, mark[1], None)
@@ -181,7 +173,7 @@ def _setup(
 def _score(result: Result, figure: str, location: str = "") -> Iterator[Score]:
     own = at_location(result, location) if location else result
     if own.values(figure):
-        rounds = figure_spread(own, figure)
+        rounds = own.spread(figure)
         # After a loss, chance decides who leads, so any of the rounds can be what users get.
         is_chance = figure == "p99_ms" and len({it.new_leader for it in result.rounds}) > 1
         yield Score(rounds.max if is_chance else rounds.median, rounds, result, location)
@@ -193,10 +185,10 @@ def _worst_first(times: Iterator[Score]) -> list[Score]:
 
 def _problem(result: Result, measure: str) -> str:
     """Why a case cannot support a rank; "" if it can."""
-    figure = "p50_ms" if not _is_load(result) else "p99_ms" if measure == P99 else THROUGHPUT
+    figure = "p50_ms" if not result.case.is_load else "p99_ms" if measure == P99 else THROUGHPUT
     if result.problem or not result.values(figure):
         return missing_reason(result, figure) or "failed"
-    if not _is_load(result):
+    if not result.case.is_load:
         return ""
     if is_search(result):
         return "no rate sustained" * (not at_common_rate([result])[0].value(THROUGHPUT))
@@ -213,7 +205,7 @@ def _problem(result: Result, measure: str) -> str:
 
 def _lacks_cases(case: Case, unmeasured: Collection[str]) -> bool:
     """Whether a case of this setup has not run. The plan has only its name, with a digest."""
-    given = _without_failures(case)
+    given = case.parameters_without(*FAILURES)
     given.pop("backend", None)  # the name has it as a prefix
     members = (f"m{number}" for number in range(1, int(given.get("replicas", 0)) + 1))
     others: list[dict[str, Value]] = [{}]
@@ -231,7 +223,7 @@ def _ranked(setups: Sequence[Setup], measure: str) -> Iterator[Setup]:
     ranked: list[Setup] = []
     rank, best = 0, None
     for setup, worst in (it for it in known if not it[0].problem):
-        own = worst.rounds._replace(median=worst.value)
+        own = replace(worst.rounds, median=worst.value)
         if best is None or differ(best, own, is_simulated=setup.case.is_simulated):
             rank, best = len(ranked) + 1, own
         ranked.append(setup._replace(rank=rank))

@@ -10,7 +10,6 @@ from raycons.lab.bench.suite.records import Case, Result
 from raycons.lab.bench.suite.statistics import MIN_SAMPLES
 from raycons.lab.report.analysis.locations import at_location
 from raycons.lab.report.analysis.lower_bounds import bound_notes, is_lower_bound
-from raycons.lab.report.analysis.noise import figure_spread
 from raycons.lab.report.analysis.ranking import Ranking, rankings
 from raycons.lab.report.analysis.searches import is_search
 from raycons.lab.report.elements.curves import cumulative, line_pictures, median_text
@@ -34,7 +33,8 @@ OWN_RATES = "Each search is shown at its own highest rate."
 
 def latency_sections(reading: LoadedSuite) -> Iterator[Section]:
     """The sections of a grid; a profile has none."""
-    if not (reading.is_grid and (loads := _loads(reading))):
+    loads = [result for result in reading.results if result.case.is_load]
+    if not (reading.is_grid and loads):
         return
     groups = [_side_by_side(ranking, loads) for ranking in rankings(reading)]
     shown, omitted = groups[:MAX_WORKLOADS], [*_omitted(groups, loads)]
@@ -108,10 +108,6 @@ def _side_by_side(ranking: Ranking, loads: Sequence[Result]) -> list[Result]:
     return own if len(own) <= MAX_SERIES else [it.results[0] for it in ranking.best_by_protocol]
 
 
-def _loads(reading: LoadedSuite) -> list[Result]:
-    return [result for result in reading.results if result.case.family in ("throughput", "rate")]
-
-
 def _has_locations(result: Result) -> bool:
     return any(taken.by_location for taken in result.rounds)
 
@@ -123,7 +119,8 @@ def _places(results: Sequence[Result]) -> list[str]:
 def _points(result: Result, places: Sequence[str], figure: str) -> Iterator[Point]:
     for x, place in enumerate(places):
         if (own := at_location(result, place)).values(figure):
-            yield Point(x, *figure_spread(own, figure), f"{place}, {median_text(figure, own)}")
+            y = own.spread(figure)
+            yield Point(x, y.median, y.min, y.max, f"{place}, {median_text(figure, own)}")
 
 
 def _notes(results: Sequence[Result], figure: str) -> Iterator[str]:

@@ -6,9 +6,8 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.charts.plot import Point, bars
-from raycons.lab.bench.suite.records import Result
+from raycons.lab.bench.suite.records import Result, Spread
 from raycons.lab.report.analysis.lower_bounds import is_lower_bound
-from raycons.lab.report.analysis.noise import Spread, spread
 from raycons.lab.report.analysis.paired import are_interleaved
 from raycons.lab.report.elements.formatting import (
     MORE_IS_BETTER,
@@ -72,7 +71,7 @@ def _ratios(pairs: Iterable[tuple[Result, Result]], figure: str) -> list[Ratio]:
         rounds = zip(better.values(figure), worse.values(figure), strict=False)
         quotients = [one / two for one, two in rounds if two > 0 and one > 0]
         if quotients:
-            found.append(Ratio(ours, other, spread(quotients)))
+            found.append(Ratio(ours, other, Spread.of(quotients)))
     return found
 
 

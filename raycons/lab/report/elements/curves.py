@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from raycons.charts.plot import MAX_SERIES, Line, Point, bars, legend_mark, plot, styles
 from raycons.lab.bench.suite.records import Case, Result, Samples
 from raycons.lab.report.analysis.lower_bounds import AT_LEAST, is_lower_bound
-from raycons.lab.report.analysis.noise import figure_spread
 from raycons.lab.report.analysis.searches import THROUGHPUT, common_rate_text
 from raycons.lab.report.analysis.violations import SEPARATE_ROLES
 from raycons.lab.report.elements.formatting import (
@@ -120,7 +119,7 @@ def plot_by_parameter(results: Sequence[Result], along: str, figure: str) -> Ite
 
 def parameter_point(result: Result, along: str, figure: str) -> Point:
     """A figure with the range of its rounds, at the case's value of a numeric parameter."""
-    x, y = result.case.parameters[along], figure_spread(result, figure)
+    x, y = result.case.parameters[along], result.spread(figure)
     hint = f"{format_parameter(along, x)}: {median_text(figure, result)}"
     return Point(float(x), y.median, y.min, y.max, hint)
 
@@ -185,19 +184,15 @@ def varying_only(results: Sequence[Result], varied: Collection[str]) -> list[Res
 
 def without_parameters(results: Sequence[Result], names: Collection[str]) -> list[Result]:
     """The same results, whose cases lack these parameters."""
-
-    def reduced(case: Case) -> Case:
-        kept = {name: value for name, value in case.parameters.items() if name not in names}
-        return replace(case, parameters=kept)
-
-    return [replace(result, case=reduced(result.case)) for result in results]
+    cases = (replace(it.case, parameters=it.case.parameters_without(*names)) for it in results)
+    return [replace(result, case=case) for result, case in zip(results, cases, strict=True)]
 
 
 def bar_chart(results: Sequence[Result], figure: str, title: str) -> Iterator[Picture]:
     """One bar for each case, for cases without a common numeric parameter."""
     whole = [it for it in results if it.values(figure) or missing_reason(it, figure)]
     cases = [result.case for result in whole]
-    highest = [figure_spread(result, figure).max for result in whole if result.values(figure)]
+    highest = [result.spread(figure).max for result in whole if result.values(figure)]
     for panel in panels(cases, limit=MAX_BARS) if cases else ():
         shown = [whole[number] for number in panel]
         common, names = common_and_distinct([result.case for result in shown])
@@ -215,7 +210,7 @@ def bar_chart(results: Sequence[Result], figure: str, title: str) -> Iterator[Pi
 def _bar(result: Result, figure: str) -> Point:
     if not result.values(figure):
         return Point(math.nan, 0, math.nan, math.nan, missing_reason(result, figure))
-    x = figure_spread(result, figure)
+    x = result.spread(figure)
     return Point(x.median, 0, x.min, x.max, median_text(figure, result))
 
 

@@ -7,10 +7,9 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from raycons.lab.bench.suite.records import AUTO, PER_CLIENT, PER_PROCESS, Case, Result
+from raycons.lab.bench.suite.records import AUTO, PER_CLIENT, PER_PROCESS, Case, Result, Spread
 from raycons.lab.bench.suite.statistics import MIN_SAMPLES, POOLED_FAMILIES
 from raycons.lab.report.analysis.lower_bounds import AT_LEAST, is_lower_bound
-from raycons.lab.report.analysis.noise import Spread, figure_spread, spread
 from raycons.lab.report.analysis.searches import (
     PEAK_LATENCY,
     THROUGHPUT,
@@ -186,7 +185,7 @@ def with_spread(name: str, values: Sequence[float]) -> str:
     >>> with_spread("p50_ms", [2.0, 1.0, 4.0]), with_spread("p50_ms", [2.0]), with_spread("x", [])
     ('2 (1 to 4)', '2', '')
     """
-    return _spread_text(name, spread(values)) if values else ""
+    return _spread_text(name, Spread.of(values)) if values else ""
 
 
 def figure_text(result: Result, name: str, *, with_unit: bool = False) -> str:
@@ -198,7 +197,7 @@ def figure_text(result: Result, name: str, *, with_unit: bool = False) -> str:
         return missing_reason(result, name)
     if name == THROUGHPUT and all(taken.confirmed_rate == 0 for taken in result.rounds):
         return "no rate"
-    text = _spread_text(name, figure_spread(result, name), with_unit=with_unit)
+    text = _spread_text(name, result.spread(name), with_unit=with_unit)
     return AT_LEAST * is_lower_bound(result, name) + text + peak_latency(result, name)
 
 
@@ -208,7 +207,7 @@ def missing_reason(result: Result, figure: str) -> str:
         return result.outcome
     if result.problem and not result.rounds:
         return "not measured" if result.absent else "failed"
-    is_load = result.case.family in ("throughput", "rate") and not is_search(result)
+    is_load = result.case.is_load and not is_search(result)
     return FEW_SAMPLES * bool(is_load and figure in MIN_SAMPLES and result.values("p50_ms"))
 
 
@@ -230,7 +229,7 @@ def peak_latency(result: Result, figure: str) -> str:
 
 def reaches_seconds(results: Iterable[Result], name: str) -> bool:
     """Whether a figure is in milliseconds, and one of its values is a second or more."""
-    values = (one for it in results if it.values(name) for one in figure_spread(it, name))
+    values = (one for it in results if it.values(name) for one in it.spread(name))
     return split_unit(name)[1] == "ms" and any(round(value) >= 1000 for value in values)
 
 

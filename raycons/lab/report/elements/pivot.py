@@ -58,8 +58,7 @@ def pivot_table(results: Sequence[Result], figure: str, head: str, across: str) 
 
 
 def _row_key(case: Case, across: str) -> Hashable:
-    others = (it for it in case.parameters.items() if it[0] not in (across, *IMPLIED))
-    return case.subject, frozenset(others)
+    return case.subject, frozenset(case.parameters_without(across, *IMPLIED).items())
 
 
 def _head(case: Case, across: str) -> str:

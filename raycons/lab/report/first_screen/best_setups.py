@@ -178,7 +178,7 @@ def _picture(ranking: Ranking, names: Sequence[str]) -> Picture:
         note = sentences("The best setup of each protocol.", note)
         return location_picture(title, "p99_ms", series, places, note, budget_ms=budget_ms)
     rows = [
-        Point(it.worst.value, 0, *it.worst.rounds[1:], _weak_point(it.worst))
+        Point(it.worst.value, 0, it.worst.rounds.min, it.worst.rounds.max, _weak_point(it.worst))
         if it.worst
         else Point(float("nan"), 0, 0, 0, it.problem)
         for it in best
@@ -193,4 +193,4 @@ def _worst_by_place(setup: Setup, places: Sequence[str]) -> Iterator[Point]:
     for x, place in enumerate(places):
         for score in [it for it in setup.scores[P99] if it.location == place and setup.worst][:1]:
             hint = f"{_value(score, P99)} {_weak_point(score)}"
-            yield Point(x, score.value, *score.rounds[1:], hint)
+            yield Point(x, score.value, score.rounds.min, score.rounds.max, hint)

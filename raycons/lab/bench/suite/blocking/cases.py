@@ -86,11 +86,7 @@ def blocking_cases(
 
 def _blocking(case: Case, name: str, operation: str, processes: int, client: str) -> Case:
     """`case`, with each of its clients in a process of its own."""
-    kept = {
-        key: value
-        for key, value in case.parameters.items()
-        if key not in ("read_share", "distribution")
-    }
+    kept = case.parameters_without("read_share", "distribution")
     parameters = {**kept, "operation": operation, "processes": processes}
     return msgspec.structs.replace(
         case,
