@@ -1,9 +1,8 @@
 """Plots and message sequence charts, as text and as SVG.
 
-chart          `Chart`, the public class
+chart          `Chart`, the public class, and its text for a terminal
 events         the events of a chart, and their order
 layout         arranges the events in rows
-text           draws a chart for a terminal
 svg            draws a chart as SVG
 combined       several charts in one file
 plot           line and bar plots as SVG

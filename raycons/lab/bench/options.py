@@ -10,7 +10,7 @@ FAMILIES = ("throughput", "rate", "mix", "election", "failover", "growth", "watc
 BackgroundLoad = Literal["waiters", "leases", "watches"]
 PROCESSES: dict[BackgroundLoad, int] = {"waiters": 10, "leases": 100, "watches": 10}  # by crowd
 PROFILES = ("smoke", "quick", "full")  # of `raycons.lab.bench.suite.profiles`
-PEERS = (  # of `raycons.lab.bench.suite.peers.catalogue`
+PEERS = (  # of `raycons.lab.bench.suite.peers.cases`
     "gateway",
     "etcd",
     "zookeeper",

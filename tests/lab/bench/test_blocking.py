@@ -9,8 +9,7 @@ from raycons.errors import BadArgument
 from raycons.lab.bench.suite.blocking.callers import PEER_CALLERS
 from raycons.lab.bench.suite.blocking.cases import OPERATIONS, blocking_cases
 from raycons.lab.bench.suite.dispatch import measurement_dispatcher
-from raycons.lab.bench.suite.peers.cases import comparison_cases
-from raycons.lab.bench.suite.peers.catalogue import CATALOGUE
+from raycons.lab.bench.suite.peers.cases import CATALOGUE, comparison_cases
 from raycons.lab.bench.suite.peers.processes import ProcessGroup
 from raycons.lab.bench.suite.records import Result, Round
 from raycons.lab.report.content.peers import ratios

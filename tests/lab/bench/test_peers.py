@@ -16,8 +16,7 @@ from raycons.errors import BadArgument, ClusterError
 from raycons.lab.bench.options import PEERS
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.peers import etcd, processes
-from raycons.lab.bench.suite.peers.cases import PeerCase, comparison_cases
-from raycons.lab.bench.suite.peers.catalogue import CATALOGUE
+from raycons.lab.bench.suite.peers.cases import CATALOGUE, PeerCase, comparison_cases
 from raycons.lab.bench.suite.peers.processes import LOOPBACK, ProcessGroup
 from raycons.lab.bench.suite.peers.serving import PeerRunner
 from raycons.lab.bench.suite.plan import NotInstalled, Plan, PlannedCase

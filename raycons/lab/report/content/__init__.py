@@ -3,11 +3,9 @@
 sections           a section for each family of cases
 overview           the comparison of protocols
 trends             each measure against each numeric axis
-latencies          latency by location, and its distribution
-breakdowns         where the median and the p99 go
+latencies          latency by location, its distribution, and where the median and the p99 go
 capacity           latency against throughput
-failovers          the outage after a fault
-partition          both sides of a partition
+failovers          the outage after a fault, and both sides of a partition
 peers              ratios to other systems
 conditions         where members and clients ran, and what distorted the results
 text               the text about the whole run

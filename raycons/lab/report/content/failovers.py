@@ -1,13 +1,14 @@
-"""Pictures and tables of the wait after a fault, and of its effect on clients."""
+"""Pictures and tables of the wait after a fault, and of what clients get during a partition."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
 from raycons.charts.grouped_bars import bar_mark
-from raycons.charts.plot import MAX_SERIES, Line, Point, plot, stacked_bars
+from raycons.charts.plot import MAX_SERIES, Line, Point, legend_mark, plot, stacked_bars
 from raycons.lab.bench.suite.records import Result, Samples
 from raycons.lab.report.elements.curves import (
     MAX_BARS,
@@ -56,6 +57,12 @@ MAX_STEPS = 600
 CLOSE_UP_RANGE = (-2.0, 8.0)
 CLOSE_UP_STEP = 0.2
 MIN_OUTAGE_S = 0.005  # the minimum, to avoid a division by zero
+
+PARTITION_STEP_S = 0.25
+
+# From the requests of one step, with columns as in `bench.partition`, to a value. NaN leaves a
+# gap, rather than a line through the outage.
+StepValue = Callable[[Samples], float]
 
 
 def wait_plots(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
@@ -180,3 +187,52 @@ def _timeline(
     line = Line(result.case.subject, points, color=protocol_color(result.case))
     svg = plot(title, x_title, "operations/s", [line], marked=False, moments=moments)
     return Picture(title, svg, note=format_parameters(own_parameters(result.case)))
+
+
+def partitions(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
+    """The share of answered requests, their latency, and the age of the answers, on each side."""
+    for side in dict.fromkeys(str(result.case.parameters["side"]) for result in results):
+        own = [result for result in results if result.case.parameters["side"] == side]
+        for what, y_title, value in (
+            ("completed requests", "answered, %", _answered_percent),
+            ("latency", "median latency, ms", _latency_ms),
+            ("read staleness", "maximum staleness, s", _age_s),
+        ):
+            lines = [
+                Line(str(result.case.parameters["level"]), points)
+                for result in own
+                if (points := _step_points(samples.get(result.case.name, {}), value))
+            ]
+            if lines:
+                title = f"Clients with the {side}: {what}"
+                moments = [*own[0].values("cut_at_s"), *own[0].values("healed_at_s")]
+                svg = plot(
+                    title, "seconds", y_title, lines, marked=False, moments=moments, from_zero=True
+                )
+                yield Picture(title, svg, legend_of(lines, partial(legend_mark, marked=False)))
+
+
+def _step_points(rounds: Mapping[str, Samples], value: StepValue) -> list[Point]:
+    """The value in each step of the only round."""
+    points = []
+    for requests in rounds.values():
+        steps = (requests[:, 0] / PARTITION_STEP_S).astype(int)
+        for step in range(int(steps.max()) + 1):
+            inside = requests[steps == step]
+            y = value(inside) if len(inside) else np.nan
+            points.append(Point((step + 0.5) * PARTITION_STEP_S, y, y, y))
+    return points if any(point.is_known for point in points) else []
+
+
+def _answered_percent(requests: Samples) -> float:
+    return float(100 * np.mean(~np.isnan(requests[:, 1])))
+
+
+def _latency_ms(requests: Samples) -> float:
+    latencies = requests[~np.isnan(requests[:, 1]), 1]
+    return float(1e3 * np.median(latencies)) if len(latencies) else np.nan
+
+
+def _age_s(requests: Samples) -> float:
+    ages = requests[~np.isnan(requests[:, 2]), 2]
+    return float(ages.max()) if len(ages) else np.nan

@@ -1,11 +1,24 @@
-"""The latency at each location of the clients, and the distribution of all latencies."""
+"""The latency at each location of the clients, its distribution, and its causes."""
 
-from collections.abc import Iterator, Sequence
+import html
+from collections.abc import Iterator, Mapping, Sequence
 
 import numpy as np
 
 from raycons.charts.grouped_bars import bar_mark, grouped_rows
-from raycons.charts.plot import MAX_SERIES, Line, Point
+from raycons.charts.plot import (
+    BOTTOM,
+    MAX_SERIES,
+    WIDTH,
+    Line,
+    Point,
+    Style,
+    bar_name,
+    scale,
+    svg_element,
+    ticks_below,
+)
+from raycons.charts.units import axis_text
 from raycons.lab.bench.suite.records import Case, Result
 from raycons.lab.bench.suite.statistics import MIN_SAMPLES
 from raycons.lab.report.analysis.locations import at_location
@@ -22,13 +35,25 @@ from raycons.lab.report.elements.formatting import (
     reaches_seconds,
     sentences,
 )
-from raycons.lab.report.elements.parts import Picture, Section, Table, legend_of
+from raycons.lab.report.elements.parts import LegendEntry, Picture, Section, Table, legend_of
 from raycons.lab.report.loading import LoadedSuite
 
 FIGURES = {"p50_ms": "Median latency", "p99_ms": "p99 latency"}
 MAX_WORKLOADS = 6  # that get pictures
 ROUGH = f"A rough p99: some locations had under {MIN_SAMPLES['p99_ms']} operations per round."
 OWN_RATES = "Each search is shown at its own highest rate."
+
+BREAKDOWN_TITLE = "Where the median and the p99 go"
+ROWS = {"p50_ms": "median", "p99_ms": "p99"}
+COLORS = {"network": 0, "disk": 1, "queue": 2, "timeout": 3, "processing": 4, "unknown": 7}
+NAME_HEIGHT, ROW_HEIGHT, LEFT = 24, 18, 62.0
+BREAKDOWN_WORDS = (
+    "Each bar splits a latency into the causes on its critical path. A queue is a wait for other "
+    "work, such as an earlier sync or room in the window. The bars come from one short run per "
+    "protocol with recording on, so their totals can differ from the measured percentiles."
+)
+
+Breakdown = Mapping[str, Mapping[str, float]]
 
 
 def latency_sections(reading: LoadedSuite) -> Iterator[Section]:
@@ -177,3 +202,41 @@ def _omitted(groups: Sequence[Sequence[Result]], loads: Sequence[Result]) -> Ite
         )
     if sum(map(len, groups)) < len(loads):
         yield f"With more than {MAX_SERIES} cases, a chart shows the best setup of each protocol."
+
+
+def breakdown_sections(reading: LoadedSuite) -> Iterator[Section]:
+    """A section that shows where the median and the p99 go, if any result has a breakdown."""
+    if results := [result for result in reading.results if result.breakdown]:
+        common, names = common_and_distinct([result.case for result in results])
+        groups = [(name, it.breakdown) for name, it in zip(names, results, strict=True)]
+        used = {it for _, rows in groups for row in rows.values() for it, ms in row.items() if ms}
+        legend = [LegendEntry(it, bar_mark(Style(COLORS[it]))) for it in COLORS if it in used]
+        picture = Picture(BREAKDOWN_TITLE, _stacked_rows(groups), legend, common)
+        yield Section("breakdown", "What the latency consists of", [BREAKDOWN_WORDS], [picture])
+
+
+def _stacked_rows(groups: list[tuple[str, Breakdown]]) -> str:
+    group_height = NAME_HEIGHT + ROW_HEIGHT * len(ROWS)
+    height = group_height * len(groups) + BOTTOM + 4
+    totals = [sum(row.values()) for _, rows in groups for row in rows.values()]
+    xs = scale([0.0, *totals], LEFT, WIDTH - 66.0)
+    text = axis_text("latency (ms)", [xs.most])
+    drawn, told = [*ticks_below(xs, height, text, 0)], []
+    for number, (name, rows) in enumerate(groups):
+        drawn.append(bar_name(name, group_height * number + 18))
+        for place, (figure, label) in enumerate(ROWS.items()):
+            y, total_ms = group_height * number + NAME_HEIGHT + ROW_HEIGHT * place, 0.0
+            parts = {f"{it} {text.value(ms)}": (it, ms) for it, ms in rows[figure].items() if ms}
+            told.append(f"{name} {label}: {', '.join(parts)}")
+            for hint, (cause, ms) in parts.items():
+                x, total_ms = xs.at(total_ms), total_ms + ms
+                drawn.append(
+                    f'<g class="s{COLORS[cause]}"><title>{html.escape(hint)}</title><rect'
+                    f' class="fill bar" x="{x:.1f}" y="{y}" width="{xs.at(total_ms) - x:.1f}"'
+                    f' height="{ROW_HEIGHT - 4}"/></g>'
+                )
+            drawn.append(
+                f'<text class="end" x="{LEFT - 6}" y="{y + 11}">{label}</text>'
+                f'<text x="{xs.at(total_ms) + 5:.1f}" y="{y + 11}">{text.value(total_ms)}</text>'
+            )
+    return svg_element(f"{BREAKDOWN_TITLE}. {'; '.join(told)}.", height, drawn)

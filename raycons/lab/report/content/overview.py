@@ -1,6 +1,9 @@
-"""The comparison in a report: the axes that were swept, and throughput, latency and failover."""
+"""The comparison in a report: the axes that were swept, and throughput, latency and failover.
 
-from collections.abc import Iterator, Sequence
+A large grid gets a table for each figure, with one axis across.
+"""
+
+from collections.abc import Hashable, Iterator, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -21,6 +24,7 @@ from raycons.lab.report.elements.formatting import (
     cells_text,
     common_and_distinct,
     figure_column,
+    format_parameter,
     format_parameters,
     heading,
     own_parameters,
@@ -30,7 +34,6 @@ from raycons.lab.report.elements.formatting import (
     title_text,
 )
 from raycons.lab.report.elements.parts import Picture, Section, Table
-from raycons.lab.report.elements.pivot import axis_across, pivot_table
 from raycons.lab.report.loading import OLD_MEASURES, LoadedSuite
 
 CLUSTER = ("protocol", *ROLES)  # the parameters in which the rows of a profile differ
@@ -44,6 +47,9 @@ MESSAGES = (
     "Messages between members are counted per acknowledged operation. The built-in protocols "
     "batch concurrent operations, so there can be fewer messages than operations."
 )
+
+MAX_PLAIN_ROWS = 12
+MAX_ACROSS = 8  # values
 
 
 class Column(NamedTuple):
@@ -130,13 +136,13 @@ def overview(reading: LoadedSuite) -> list[Section]:
     if not columns:
         return []
     loads, _ = _loads_and_faults(reading)
-    across = axis_across([*map(_cluster, rows)]) if reading.is_grid else ""
+    across = _axis_across([*map(_cluster, rows)]) if reading.is_grid else ""
     tables = [] if across else [_table(reading, rows, columns)]
     pictures: list[Picture] = []
     for fault, figure, head, title in columns:
         results = [row[fault] for row in rows if fault in row]
         if across:
-            tables.append(pivot_table(results, figure, head, across))
+            tables.append(_pivot_table(results, figure, head, across))
         quantities = (name for name in numeric_parameters(results) if name != "leader")
         # In a large grid, a ranking or the lines of the highlights say more than dozens of bars.
         has_lines = across and any(sweeps(results, name) for name in quantities)
@@ -256,3 +262,56 @@ def _circumstances(loads: Sequence[Result], faults: Sequence[Result]) -> Iterato
             rest = {name: given[name] for name in given if name not in (*CLUSTER, "fault")}
             if words := format_parameters(rest):
                 yield f"{what}: {words}"
+
+
+def _axis_across(cases: Sequence[Case]) -> str:
+    """The parameter that leaves the fewest rows; "" if a plain table is about as short."""
+    is_mixed = len({bool(roles_text(case.parameters)) for case in cases}) > 1
+    names = [
+        name
+        for name in {name: None for case in cases for name in case.parameters}
+        if name not in (*IMPLIED, *(ROLES if is_mixed else ()))
+        if len({case.parameters.get(name) for case in cases}) <= MAX_ACROSS
+    ]
+    rows = {name: len({_row_key(case, name) for case in cases}) for name in names}
+    best = min(rows, key=rows.__getitem__, default="")
+    return best if best and len(cases) > max(MAX_PLAIN_ROWS, 1.5 * rows[best]) else ""
+
+
+def _pivot_table(results: Sequence[Result], figure: str, head: str, across: str) -> Table:
+    """One figure, with a column for each value of the parameter `across`."""
+    head, cells = figure_column(head, results, figure)
+    rows: dict[Hashable, tuple[Case, dict[str, str]]] = {}
+    values: dict[str, Value | None] = {}  # by the head of the column
+    for result, cell in zip(results, cells, strict=True):
+        case, column = result.case, _column_head(result.case, across)
+        values[column] = case.parameters.get(across)
+        rows.setdefault(_row_key(case, across), (case, {}))[1][column] = cell
+    heads = sorted(values, key=lambda column: _column_order(values[column]))
+    common, labels = common_and_distinct([case for case, _ in rows.values()], across)
+    title = head[0].upper() + head[1:]
+    return Table(
+        "; ".join(filter(None, [f"{title}: {cells_text(results)}", common])),
+        ["case", *heads],
+        [
+            [label, *(row.get(column, "") for column in heads)]
+            for label, (_, row) in zip(labels, rows.values(), strict=True)
+        ],
+        leads=True,
+    )
+
+
+def _row_key(case: Case, across: str) -> Hashable:
+    return case.subject, frozenset(case.parameters_without(across, *IMPLIED).items())
+
+
+def _column_head(case: Case, across: str) -> str:
+    if across in case.parameters:
+        return format_parameter(across, case.parameters[across])
+    name = title_text(across)
+    return f"{name} does not apply" if across in case.inapplicable else f"{name} not set"
+
+
+def _column_order(value: Value | None) -> tuple[bool, float]:
+    """Numbers ascend, names keep their order, and cases without a value come last."""
+    return value is None, value if isinstance(value, int | float) else 0

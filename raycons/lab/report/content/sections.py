@@ -14,8 +14,13 @@ from raycons.lab.report.analysis.searches import (
 )
 from raycons.lab.report.content.capacity import curve_pictures, curves, usual_limit
 from raycons.lab.report.content.conditions import round_settings, with_members
-from raycons.lab.report.content.failovers import AllSamples, percentiles, timelines, wait_plots
-from raycons.lab.report.content.partition import partitions
+from raycons.lab.report.content.failovers import (
+    AllSamples,
+    partitions,
+    percentiles,
+    timelines,
+    wait_plots,
+)
 from raycons.lab.report.content.peers import not_interleaved, ratio_pictures
 from raycons.lab.report.elements.curves import (
     bar_chart,

@@ -2,7 +2,6 @@
 
 parts              tables and pictures, before they become HTML or Markdown
 curves             groups results into lines and plots
-pivot              tables with one axis across, for large grids
 formatting         readable names and units
 standalone         such a plot as a self-contained SVG
 """

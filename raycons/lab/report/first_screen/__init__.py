@@ -2,8 +2,7 @@
 
 best_setups        the ranking
 highlights         the cards and charts below it
-common_point       the point of a grid that all cards describe
-headlines          its single values and claims
+headlines          their single values and claims
 operating_points   the latency at a light load, and the highest rates
 shared_setup       the settings that all cases share
 """

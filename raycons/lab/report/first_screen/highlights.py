@@ -1,7 +1,8 @@
 """The highlights of a report: each protocol's latency, highest rate and failover time."""
 
+import math
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -33,9 +34,16 @@ from raycons.lab.report.elements.curves import (
     varying_only,
     without_parameters,
 )
-from raycons.lab.report.elements.formatting import common_and_distinct, listed, remark
+from raycons.lab.report.elements.formatting import (
+    IMPLIED,
+    ROLES,
+    Value,
+    common_and_distinct,
+    listed,
+    remark,
+    roles_text,
+)
 from raycons.lab.report.elements.parts import Picture
-from raycons.lab.report.first_screen.common_point import GridPoint, at_common_point, distance
 from raycons.lab.report.first_screen.headlines import (
     VARIED,
     Headline,
@@ -55,6 +63,8 @@ from raycons.util.formatting import format_duration, format_number
 from raycons.util.grouping import group_by
 
 OTHERS = "Other results"  # the title of `Highlights.others`
+
+GridPoint = Mapping[str, Value | None]  # None: the parameter is not set
 
 
 class Card(NamedTuple):
@@ -78,7 +88,7 @@ def highlights(reading: LoadedSuite, before: LoadedSuite | None = None) -> Highl
     loads, faults = _loads(reading), _faults(reading)
     found = curves(loads)
     groups = group_by(found, lambda it: (it.case.subject, it.case.parameters.get(BOUND)))
-    point, best = at_common_point([*groups.values()])
+    point, best = _at_common_point([*groups.values()])
     cards = {
         key: Card(
             _name(curve, found),
@@ -248,7 +258,7 @@ def _failover(subject: str, point: GridPoint, reading: LoadedSuite) -> Iterator[
         (it for it in faults if it.case.subject == subject), _fault_name
     ).values():
         if own := [result for result in alike if result.values("p50_ms")]:
-            result = min(own, key=lambda it: distance(it.case, point))
+            result = min(own, key=lambda it: _distance(it.case, point))
             yield _failover_headline(result, _distinction(result.case, [it.case for it in alike]))
     for result in _shared_faults(reading):
         if result.case.subject == subject and result.values("p50_ms"):
@@ -284,3 +294,47 @@ def _occasion(result: Result) -> str:
 def _fault_name(result: Result) -> str:
     fault = result.case.parameters.get("fault", "fault")
     return "node failure" if fault == "node" else str(fault)
+
+
+def _at_common_point(groups: Sequence[Sequence[Curve]]) -> tuple[GridPoint, list[Curve]]:
+    """The point that all cards describe, and for each card its curve that is nearest to it.
+
+    Of the points that the most protocols were measured at, a simulation takes the first one. On
+    Ray, it is the one where they are fastest, by the geometric mean of their peaks.
+    """
+    anchors = [curve for group in groups for curve in group]
+    return max((_around(anchor, groups) for anchor in anchors), key=_point_rank, default=({}, []))
+
+
+def _distance(case: Case, point: GridPoint) -> int:
+    """The number of parameters in which a case differs from a point, of those that both have."""
+    own = _coordinates(case, point)
+    return sum(own[name] != point[name] for name in own.keys() & point.keys())
+
+
+def _around(anchor: Curve, groups: Sequence[Sequence[Curve]]) -> tuple[GridPoint, list[Curve]]:
+    names = dict.fromkeys(name for group in groups for it in group for name in it.case.parameters)
+    point, chosen = _coordinates(anchor.case, names), []
+    for group in groups:
+        chosen.append(min(group, key=lambda curve: _distance(curve.case, point)))
+        point = _coordinates(chosen[-1].case, names) | point  # adds the axes that others lack
+    return point, chosen
+
+
+def _coordinates(case: Case, names: GridPoint) -> dict[str, Value | None]:
+    ignored = {*IMPLIED, BOUND, "fault", *case.inapplicable}
+    has_roles = bool(roles_text(case.parameters))
+    # Among separate roles, replicas are not the size of the cluster.
+    ignored |= {name for name in ROLES if has_roles or name != "replicas"}
+    own = {name: case.parameters.get(name) for name in names if name not in ignored}
+    return own | ({"roles": roles_text(case.parameters)} if has_roles else {})
+
+
+def _point_rank(candidate: tuple[GridPoint, Sequence[Curve]]) -> tuple[int, int, float]:
+    point, curves = candidate
+    peaks = [curve.peak for curve in curves if not curve.case.is_simulated]
+    return (
+        -sum(_distance(curve.case, point) for curve in curves),
+        sum(peak.is_sustained for peak in peaks),
+        sum(math.log1p(peak.figures[THROUGHPUT]) for peak in peaks),
+    )

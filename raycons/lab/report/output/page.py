@@ -23,9 +23,8 @@ from raycons.lab.report.analysis.regressions import (
     summarize_changes,
 )
 from raycons.lab.report.analysis.violations import MARK, violation_notes
-from raycons.lab.report.content.breakdowns import breakdown_sections
 from raycons.lab.report.content.conditions import caveats, distortions, hung_clients
-from raycons.lab.report.content.latencies import latency_sections
+from raycons.lab.report.content.latencies import breakdown_sections, latency_sections
 from raycons.lab.report.content.overview import overview, swept
 from raycons.lab.report.content.sections import failures_table, sections
 from raycons.lab.report.content.text import closing_sections, subtitle

@@ -8,8 +8,7 @@ from raycons.errors import BadArgument
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.suite.blocking.callers import PEER_CALLERS
 from raycons.lab.bench.suite.loads.cases import DEFAULT_VALUE_BYTES, closed_loop_case
-from raycons.lab.bench.suite.peers.cases import ComparedCase, peer_case
-from raycons.lab.bench.suite.peers.catalogue import select_peers
+from raycons.lab.bench.suite.peers.cases import ComparedCase, peer_case, select_peers
 from raycons.lab.bench.suite.plan import PlannedCase
 from raycons.lab.bench.suite.records import Case
 

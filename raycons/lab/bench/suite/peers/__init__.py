@@ -1,8 +1,7 @@
 """The other systems ("peers") that raycons is compared with.
 
 contract           the interface through which all systems get the same load
-catalogue          all peers, by name
-cases              the loads
+cases              all peers by name, and their loads
 serving            measures these loads on a peer
 installed          finds a peer's programs, or says how to install them
 processes          starts and stops a peer's processes

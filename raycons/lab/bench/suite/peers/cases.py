@@ -1,15 +1,20 @@
-"""The loads of peers, which are the same as those of raycons."""
+"""All peers by name, and their loads, which are the same as those of raycons."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
+from raycons.errors import BadArgument
 from raycons.lab.bench.harness.arena import Shape
 from raycons.lab.bench.options import PEERS
 from raycons.lab.bench.suite.loads.cases import DEFAULT_VALUE_BYTES, closed_loop_case, with_duration
-from raycons.lab.bench.suite.peers.catalogue import select_peers
 from raycons.lab.bench.suite.peers.contract import Peer
+from raycons.lab.bench.suite.peers.etcd import ETCD
+from raycons.lab.bench.suite.peers.ray_actors import ACTOR, BOUND, GATEWAY
+from raycons.lab.bench.suite.peers.redis import REDIS
+from raycons.lab.bench.suite.peers.syncobj import PYSYNCOBJ
 from raycons.lab.bench.suite.peers.watching import CONNECTIONS, WATCHES
+from raycons.lab.bench.suite.peers.zookeeper import ZOOKEEPER
 from raycons.lab.bench.suite.plan import NotInstalled, PlannedCase
 from raycons.lab.bench.suite.records import Case
 
@@ -17,6 +22,11 @@ QUICK = ("etcd", "redis", "actor", "bound")
 ETCD_OPERATIONS = ("watch", "page")  # compared through etcd's protocol alone
 ROUND_OVERHEAD_S = 0.2
 PEER_START_S = 2.0  # on two cores: none for an actor, five for Java
+
+CATALOGUE = {
+    peer.name: peer for peer in (GATEWAY, ETCD, ZOOKEEPER, REDIS, *PYSYNCOBJ, ACTOR, BOUND)
+}
+assert tuple(CATALOGUE) == PEERS
 
 
 class ComparedCase(PlannedCase, frozen=True, kw_only=True):
@@ -137,3 +147,11 @@ def _version(peer: Peer) -> dict[str, str]:
     except NotInstalled:
         return {}
     return {"version": found} if found else {}
+
+
+def select_peers(names: Iterable[str]) -> list[Peer]:
+    """The peers with these names, without duplicates. Raises BadArgument for an unknown name."""
+    unknown = [name for name in names if name not in CATALOGUE]
+    if unknown:
+        raise BadArgument(f"no peer {unknown[0]!r}; choose from {', '.join(CATALOGUE)}")
+    return [CATALOGUE[name] for name in dict.fromkeys(names)]

@@ -20,8 +20,7 @@ from raycons.lab.bench.suite.latencies import closed_loop_measurement
 from raycons.lab.bench.suite.loads.cases import SIMPLE_MIXES
 from raycons.lab.bench.suite.loads.table import CONCURRENT_INSERTS, OPERATIONS_PER_ROUND, RECORDS
 from raycons.lab.bench.suite.loads.ycsb import draw
-from raycons.lab.bench.suite.peers.cases import PeerCase
-from raycons.lab.bench.suite.peers.catalogue import CATALOGUE
+from raycons.lab.bench.suite.peers.cases import CATALOGUE, PeerCase
 from raycons.lab.bench.suite.peers.contract import Client, Peer
 from raycons.lab.bench.suite.peers.processes import ProcessGroup
 from raycons.lab.bench.suite.peers.watching import WATCHES
