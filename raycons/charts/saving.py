@@ -11,6 +11,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from raycons.errors import BadArgument
+from raycons.util.formatting import listed
 
 PICTURE_FORMATS = (".svg", ".png", ".pdf")
 PNG_SCALE = 2  # device pixels per pixel of the SVG
@@ -54,9 +55,9 @@ def check_file_name(file: Path, *others: str) -> None:
 
     Also calls `check_working_directory`.
     """
-    *first, last = known = (*PICTURE_FORMATS, *others)
+    known = (*PICTURE_FORMATS, *others)
     if file.suffix.lower() not in known:
-        raise BadArgument(f"{file.name}: the file name must end in {', '.join(first)} or {last}")
+        raise BadArgument(f"{file.name}: the file name must end in {listed(known, 'or')}")
     if file.suffix.lower() in (".png", ".pdf") and find_spec("vl_convert") is None:
         raise BadArgument(f"{file.name}: PNG and PDF need pip install 'raycons[pictures]'")
     check_working_directory(file)

@@ -26,7 +26,7 @@ from raycons.cli.output import (
 from raycons.cli.session import connected, running_option
 from raycons.errors import BadArgument, OutputUnreachable
 from raycons.util.error_groups import ErrorGroup
-from raycons.util.formatting import format_job_state, printable
+from raycons.util.formatting import counted, format_job_state, printable
 from raycons.util.structs import struct_from
 
 if TYPE_CHECKING:
@@ -234,11 +234,11 @@ def _failures(batch: Job[Any], choice: _Choice) -> list[FailedUnitJson]:
 
 
 def _failed_rows(job: FileJob, choice: _Choice) -> list[FailedRow]:
-    counted = job.progress().failed
+    failed = job.progress().failed
     rows = [*job.failed(group=choice.group)]
-    if counted and not rows and not choice.group:
+    if failed and not rows and not choice.group:
         raise OutputUnreachable(
-            f"job {job.name!r} has failed rows ({counted:,}), but this host finds none in "
+            f"job {job.name!r} has failed rows ({failed:,}), but this host finds none in "
             f"{job.output}: run the command where that output is visible. While a job is running, "
             "failed rows can take a few seconds to appear"
         )
@@ -322,8 +322,7 @@ def _export(cluster: str | None, name: str, file: str, form: Format, *, watch: b
     pending = counts.total - counts.rows
     if of_files is not None:  # whose function may return any number of rows
         counts = counts._replace(failed=of_files.failed, total=of_files.total)
-    noun = "row" if counts.rows == 1 else "rows"
-    words = f"wrote {counts.rows:,} {noun} to {printable(destination.url)}"
+    words = f"wrote {counted(counts.rows, 'row')} to {printable(destination.url)}"
     if counts.failed:
         words += f"; failed: {counts.failed:,}"
     if pending > 0:

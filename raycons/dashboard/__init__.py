@@ -6,10 +6,9 @@ The files are in reading order. Those up to `pages` do no I/O.
     values      displays stored bytes, without loading classes
     attention   finds the problems that need attention
     history     keeps time series and elections in memory
-    parameters  the parameters of a URL
+    parameters  the parameters of a URL, and links
     outgoing    masks the secrets in all that is sent
     access      which requests are allowed: token, host and origin
-    formatting  numbers, durations and links, for the templates
     charts      plots the time series of `history`
     pages       renders a document with `templates/`; `static/` has the CSS and the script
     cache       lets all open pages share each query

@@ -8,11 +8,11 @@ from typing import Any
 
 from raycons import aio
 from raycons.aio import AsyncCluster, AsyncJob
-from raycons.dashboard.formatting import counted
 from raycons.dashboard.parameters import Missing, Query
 from raycons.errors import BadArgument, ClusterError, JobCancelled
 from raycons.features.jobs.map_batches.handle import AsyncFileJob
 from raycons.runtime.system.python import PYTHON, with_path
+from raycons.util.formatting import counted
 
 Action = Callable[[AsyncCluster, Query], Awaitable[str]]
 

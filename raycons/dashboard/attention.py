@@ -3,9 +3,10 @@
 from collections.abc import Iterable, Iterator
 
 from raycons.dashboard.documents import BatchRow, Level, Member, Problem, QueueRow, ReplicatedClass
-from raycons.dashboard.formatting import counted, duration, url
+from raycons.dashboard.parameters import url
 from raycons.runtime.cluster.objects import ObjectStatus
 from raycons.runtime.cluster.status import ClusterStatus
+from raycons.util.formatting import counted, format_span
 
 MAX_OF_A_KIND = 5
 ARCHIVE_LAG_S = 10.0  # it is usually below 2
@@ -30,8 +31,8 @@ def of_archive(state: str, lag_s: float, max_lag_s: float, cause: str) -> list[P
     if state == "superseded":
         text = "was claimed by another cluster, so this one has stopped permanently"
     elif lag_s >= ARCHIVE_LAG_S:
-        writes = "are refused" if lag_s > max_lag_s else f"stop at {duration(max_lag_s)}"
-        text = f"is {duration(lag_s)} behind, and writes {writes}{cause and ': '}{cause}"
+        writes = "are refused" if lag_s > max_lag_s else f"stop at {format_span(max_lag_s)}"
+        text = f"is {format_span(lag_s)} behind, and writes {writes}{cause and ': '}{cause}"
     else:
         return []
     level: Level = "error" if state == "superseded" or lag_s > max_lag_s else "warning"
@@ -69,7 +70,7 @@ def of_idle_queues(queues: Iterable[QueueRow]) -> list[Problem]:
     """Queues whose items nobody takes, unless they are paused."""
     found = []
     for each in filter(lacks_workers, queues):
-        text = f"has {counted(each.free, 'item')}, and no worker for {duration(each.idle_s)}"
+        text = f"has {counted(each.free, 'item')}, and no worker for {format_span(each.idle_s)}"
         found.append(_of_queue("warning", each, text))
     return _first(found, "more queues have no worker", url("queues", only="idle"))
 

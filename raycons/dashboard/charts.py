@@ -8,7 +8,7 @@ from markupsafe import Markup
 
 from raycons.charts import plot
 from raycons.dashboard.documents import Series
-from raycons.dashboard.formatting import duration
+from raycons.util.formatting import format_span
 
 SPAN_STEP_S = 50.0  # by which the time axis grows, so that it stands still in between
 GAP_S = 8.0  # no line joins points that are further apart
@@ -93,5 +93,5 @@ def histogram(buckets: Sequence[tuple[float, int]]) -> Markup:
     parts = [buckets[at : at + step] for at in range(0, len(buckets), step)]
     counts = [sum(count for _, count in part) for part in parts]
     rows = [plot.Point(count, 0, count, count) for count in counts]
-    names = [f"up to {duration(part[-1][0])}" for part in parts]
+    names = [f"up to {format_span(part[-1][0])}" for part in parts]
     return Markup(plot.bars("How long units take", "units", rows, names))

@@ -10,8 +10,7 @@ from typing import Any
 
 import msgspec
 
-from raycons.dashboard.formatting import url
-from raycons.dashboard.parameters import Query
+from raycons.dashboard.parameters import Query, url
 from raycons.util.masking import masked
 
 MAX_ALIASES = 10_000

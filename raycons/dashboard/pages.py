@@ -14,10 +14,17 @@ from raycons.charts.style import COLOURS, PLOTS
 from raycons.dashboard import charts
 from raycons.dashboard.attention import lacks_workers
 from raycons.dashboard.documents import Page
-from raycons.dashboard.formatting import counted, duration, url
+from raycons.dashboard.parameters import url
 from raycons.runtime.cluster.status import format_machines
 from raycons.runtime.member.monitoring.message_text import format_term
-from raycons.util.formatting import format_bytes, format_job_state, format_number, printable_lines
+from raycons.util.formatting import (
+    counted,
+    format_bytes,
+    format_job_state,
+    format_number,
+    format_span,
+    printable_lines,
+)
 
 ASSETS = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "image/svg+xml"}
 
@@ -58,7 +65,7 @@ def _templates() -> jinja2.Environment:
         auto_reload=False,
     )
     templates.filters.update(
-        duration=duration,
+        duration=format_span,
         counted=counted,
         hosts=format_machines,
         job_state=format_job_state,

@@ -1,6 +1,6 @@
-"""The parameters of a URL."""
+"""Reads the parameters of a URL, and writes the URLs of links."""
 
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, quote, urlencode
 
 from raycons.errors import BadArgument
 from raycons.util.formatting import brief
@@ -38,3 +38,14 @@ class Query(dict[str, str]):
                 f"the parameter {name!r} is {brief(text)}; expected a non-negative integer"
             )
         return int(text)
+
+
+def url(view: str, /, **parameters: object) -> str:
+    """A relative URL, which therefore works behind any prefix. Empty parameters are left out.
+
+    >>> url("batch", name="a/b & c", start=None), url("")
+    ('batch?name=a%2Fb%20%26%20c', './')
+    """
+    given = {name: str(value) for name, value in parameters.items() if value not in (None, "")}
+    query = urlencode(given, errors="surrogateescape", quote_via=quote)
+    return f"{view or './'}?{query}" if query else view or "./"

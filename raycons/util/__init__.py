@@ -3,7 +3,7 @@
 backoff        exponential backoff
 buggify        marks the choices that the simulator may vary
 error_groups   groups errors that differ only in their values
-formatting     formats sizes, durations and untrusted text for people
+formatting     formats counts, sizes, durations and untrusted text for people
 grouping       groups items by a key
 latency        estimates how long requests take
 masking        replaces the secrets in a text with asterisks

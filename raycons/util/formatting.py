@@ -57,6 +57,25 @@ def brief(value: object) -> str:
         return f"a value of type {type(value).__name__}"
 
 
+def counted(count: int, noun: str, plural: str = "") -> str:
+    """A number with its noun.
+
+    >>> counted(1, "unit"), counted(1200, "unit"), counted(0, "batch", "batches")
+    ('1 unit', '1,200 units', '0 batches')
+    """
+    return f"{count:,} {noun if count == 1 else plural or noun + 's'}"
+
+
+def listed(words: Iterable[str], conjunction: str = "and") -> str:
+    """Several items in a sentence.
+
+    >>> listed("abc"), listed("ab", "or"), listed("a")
+    ('a, b and c', 'a or b', 'a')
+    """
+    *others, last = words
+    return f"{', '.join(others)} {conjunction} {last}" if others else last
+
+
 def format_number(value: float) -> str:
     """A number with at least three significant digits.
 
@@ -87,6 +106,30 @@ def format_duration(time_ms: float) -> str:
     if round(abs(time_ms)) < 1000:
         return f"{format_number(time_ms)} ms"
     return f"{format_number(time_ms / 1000)} s"
+
+
+def format_span(seconds: float | None) -> str:
+    """A span of time in its two largest units.
+
+    >>> [format_span(it) for it in (0.00042, 0.0142, 4.26, 42.4, 3599.7, 4000, 200_000, None)]
+    ['0.42 ms', '14 ms', '4.3 s', '42 s', '1 h', '1 h 6 min', '2 d 7 h', '']
+    """
+    if seconds is None:
+        return ""
+    if 0 < seconds < 0.9995:
+        return f"{seconds * 1e3:.2g} ms" if seconds < 0.01 else f"{seconds * 1e3:.0f} ms"
+    if seconds < 9.95:
+        return f"{seconds:.2g} s"
+    whole = round(seconds)
+    for large, small, size, part in (
+        ("d", "h", 86_400, 3600),
+        ("h", "min", 3600, 60),
+        ("min", "s", 60, 1),
+    ):
+        if whole >= size:
+            count, rest = whole // size, whole % size // part
+            return f"{count:,} {large} {rest} {small}" if rest else f"{count:,} {large}"
+    return f"{whole} s"
 
 
 def format_bytes(count: float) -> str:

@@ -12,7 +12,7 @@ from urllib.error import HTTPError
 
 from raycons import Cluster
 from raycons.dashboard.cache import FRESH_S
-from raycons.dashboard.formatting import url
+from raycons.dashboard.parameters import url
 from tests.browser import Browser, needs_browser
 from tests.dashboard.samples import MARKUP
 from tests.dashboard.served import Served

@@ -20,8 +20,8 @@ from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import new_transaction
 from raycons.dashboard.actions import ACTIONS
 from raycons.dashboard.attention import ARCHIVE_LAG_S
-from raycons.dashboard.formatting import url
 from raycons.dashboard.listings import ITEMS, ROWS
+from raycons.dashboard.parameters import url
 from raycons.features.transactions.records import UNREACHED, TransactionRecords
 from raycons.runtime.cluster.ray_connection.heads import joined_head
 from tests.dashboard.served import Served

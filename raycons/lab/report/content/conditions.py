@@ -12,7 +12,6 @@ from raycons.lab.report.elements.formatting import (
     FEW_SAMPLES,
     format_parameter,
     format_parameters,
-    listed,
     member_name,
     missing_reason,
     own_parameters,
@@ -20,7 +19,7 @@ from raycons.lab.report.elements.formatting import (
 )
 from raycons.lab.report.elements.parts import Table
 from raycons.lab.report.loading import LoadedSuite
-from raycons.util.formatting import format_bytes, format_duration, format_number
+from raycons.util.formatting import format_bytes, format_duration, format_number, listed
 from raycons.util.grouping import group_by
 
 MAX_OTHER_LOAD_PERCENT = 25.0  # Ray and the kernel alone take about 10 % of two cores

@@ -22,9 +22,10 @@ from raycons.lab.report.elements.curves import (
     sweeps,
     without_parameters,
 )
-from raycons.lab.report.elements.formatting import ROLES, listed, sentences, title_text
+from raycons.lab.report.elements.formatting import ROLES, sentences, title_text
 from raycons.lab.report.elements.parts import Picture
 from raycons.lab.report.loading import LoadedSuite
+from raycons.util.formatting import listed
 
 MEASURES = (THROUGHPUT, "p50_ms")  # with a fault, the second is the failover time
 SIMULATED_MEASURES = ("p50_ms", "messages_per_commit")

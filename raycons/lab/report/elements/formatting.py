@@ -130,16 +130,6 @@ def member_name(case: Case, member: int) -> str:
     return label if case.labels.count(label) == 1 else f"{label} (m{member})"
 
 
-def listed(words: Iterable[str], conjunction: str = "and") -> str:
-    """Several items in a sentence.
-
-    >>> listed("abc"), listed("ab", "or"), listed("a")
-    ('a, b and c', 'a or b', 'a')
-    """
-    *others, last = words
-    return f"{', '.join(others)} {conjunction} {last}" if others else last
-
-
 def split_unit(name: str) -> tuple[str, str]:
     """A name without its unit, and the unit; "" for a plain number.
 

@@ -39,7 +39,6 @@ from raycons.lab.report.elements.formatting import (
     ROLES,
     Value,
     common_and_distinct,
-    listed,
     remark,
     roles_text,
 )
@@ -59,7 +58,7 @@ from raycons.lab.report.first_screen.operating_points import (
     stated_p99_ms,
 )
 from raycons.lab.report.loading import LoadedSuite
-from raycons.util.formatting import format_duration, format_number
+from raycons.util.formatting import format_duration, format_number, listed
 from raycons.util.grouping import group_by
 
 OTHERS = "Other results"  # the title of `Highlights.others`

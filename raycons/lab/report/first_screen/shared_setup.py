@@ -12,7 +12,6 @@ from raycons.lab.report.content.conditions import client_members, round_settings
 from raycons.lab.report.elements.formatting import (
     ROLES,
     format_parameters,
-    listed,
     roles_text,
     shared_parameters,
     stored_case,
@@ -20,7 +19,7 @@ from raycons.lab.report.elements.formatting import (
 )
 from raycons.lab.report.elements.parts import Section, Table
 from raycons.lab.report.loading import LoadedSuite
-from raycons.util.formatting import format_number
+from raycons.util.formatting import format_number, listed
 
 
 def setup(reading: LoadedSuite) -> list[Section]:
