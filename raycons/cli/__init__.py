@@ -3,6 +3,7 @@
 main                the entry point, error handling and exit codes
 catalog             lists the commands, so that each is imported only when it is used
 hints               suggests a command if the user types another tool's name for it
+options             kinds of options that the commands share
 session             connects a command to Ray and to a cluster
 output              prints a result as a table or as JSON
 

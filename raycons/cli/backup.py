@@ -17,7 +17,7 @@ from rich.progress import (
 
 from raycons.cli.clusters import join_or_start_ray, status_table
 from raycons.cli.output import Format, check_directory, emit, format_option, note, stderr
-from raycons.cli.session import configure_ray, connected, running_option
+from raycons.cli.session import configure_ray, connected, running_option, timeout_option
 
 
 @click.command()
@@ -71,12 +71,7 @@ def backup(file: Path, name: str | None, folder: Path | None, form: Format) -> N
 )
 @click.option("--path", type=click.Path(), help="The data root on each host.")
 @click.option("--machines", default=1, show_default=True, help="Wait for this many hosts first.")
-@click.option(
-    "--timeout",
-    default=60.0,
-    show_default=True,
-    help="Seconds to wait for the hosts, and for a leader once the data is loaded.",
-)
+@timeout_option(60.0, "Seconds to wait for the hosts, and for a leader once the data is loaded.")
 @format_option
 def restore(file: str, name: str | None, form: Format, **options: Any) -> None:
     """Create a cluster from the backup FILE.

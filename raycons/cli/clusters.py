@@ -144,12 +144,7 @@ def _hosts(
     show_default=True,
     help="Wait until Ray has this many hosts before creating a cluster.",
 )
-@click.option(
-    "--timeout",
-    default=60.0,
-    show_default=True,
-    help="Seconds to wait for the hosts, and for a leader.",
-)
+@timeout_option(60.0, "Seconds to wait for the hosts, and for a leader.")
 @format_option
 def up(
     name: str,

@@ -11,6 +11,7 @@ from rich.console import Group, RenderableType
 from rich.table import Column, Table
 
 from raycons.cli.keyvalue import value_bytes
+from raycons.cli.options import choice_option, count_option
 from raycons.cli.output import (
     Format,
     emit,
@@ -105,13 +106,7 @@ class _DoubleDashCommand(click.Command):
 @click.option("--id", "ids", type=int, multiple=True, help="Retry or discard only this item.")
 @click.option("--group", help="List, retry or discard only this group from --errors.")
 @click.option("--after-id", type=click.IntRange(0), help="List only the items after this one.")
-@click.option(
-    "--limit",
-    type=click.IntRange(0),
-    default=100,
-    show_default=True,
-    help="List at most this many, or 0 for all.",
-)
+@count_option("--limit", 100, "List at most this many, or 0 for all.", least=0)
 @click.option("--unschedule", metavar="SCHEDULE", help="Cancel the schedule with this name.")
 @click.option("--pause", is_flag=True, help="Stop delivering items to workers.")
 @click.option(
@@ -132,13 +127,7 @@ class _DoubleDashCommand(click.Command):
     "--at-most", type=float, help="Stop COMMAND and fail the attempt after this many seconds."
 )
 @click.option("--timeout", type=float, help="Exit after this many seconds without an item.")
-@click.option(
-    "--codec",
-    type=click.Choice(CODECS),
-    default=CODECS[0],
-    show_default=True,
-    help="The codec that programs use for this queue.",
-)
+@choice_option("--codec", CODECS, CODECS[0], "The codec that programs use for this queue.")
 @running_option
 @format_option
 def command(

@@ -32,7 +32,9 @@ running_option = click.option(
 )
 
 
-def timeout_option[F: Callable[..., Any]](default_s: float) -> Callable[[F], F]:
+def timeout_option[F: Callable[..., Any]](
+    default_s: float, help: str = "Give up after this many seconds."
+) -> Callable[[F], F]:
     """The option for how long a command may wait; also for its connection, see `connected`."""
 
     def remember(context: click.Context, option: click.Parameter, seconds: float) -> float:
@@ -40,12 +42,7 @@ def timeout_option[F: Callable[..., Any]](default_s: float) -> Callable[[F], F]:
         return seconds
 
     return click.option(
-        "--timeout",
-        callback=remember,
-        type=float,
-        default=default_s,
-        show_default=True,
-        help="Give up after this many seconds.",
+        "--timeout", callback=remember, type=float, default=default_s, show_default=True, help=help
     )
 
 

@@ -18,8 +18,8 @@ from raycons.cli.bench.options import (
     time_and_size,
 )
 from raycons.cli.bench.running import run_benchmark, run_missing_rounds
+from raycons.cli.options import count_option, path_option
 from raycons.cli.output import Format, emit, right_aligned
-from raycons.cli.tools.options import count_option, path_option
 from raycons.errors import BadArgument
 from raycons.lab.bench.options import PEERS
 

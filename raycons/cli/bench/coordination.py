@@ -6,7 +6,7 @@ import click
 
 from raycons.cli.bench.options import clients_option, cluster_and_format, time_and_size
 from raycons.cli.bench.running import run_benchmark
-from raycons.cli.tools.options import count_option
+from raycons.cli.options import count_option
 from raycons.lab.bench.options import PROCESSES
 
 

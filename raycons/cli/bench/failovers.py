@@ -11,20 +11,19 @@ from rich.table import Table
 
 from raycons.cli.bench.options import BenchTarget, cluster_and_format, out_option
 from raycons.cli.bench.running import on_cluster, progress
+from raycons.cli.options import choice_option, count_option
 from raycons.cli.output import Format, emit, fields, format_option, right_aligned
 from raycons.cli.tools.isolation import has_chosen_ray
-from raycons.cli.tools.options import count_option
 from raycons.errors import BadArgument
 from raycons.lab.bench.options import FAULTS
 
 
 @click.command()
-@click.option(
+@choice_option(
     "--fault",
-    type=click.Choice(FAULTS),
-    default="kill",
-    show_default=True,
-    help="With node, the benchmark starts several Ray nodes and kills an entire one.",
+    FAULTS,
+    "kill",
+    "With node, the benchmark starts several Ray nodes and kills an entire one.",
 )
 @count_option("--trials", 20)
 @click.option(

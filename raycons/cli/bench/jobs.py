@@ -10,8 +10,8 @@ import click
 from rich.text import Text
 
 from raycons.cli.bench.options import chosen_grid, grid_option, hosts_option
+from raycons.cli.options import choice_option, path_option
 from raycons.cli.output import Format, emit, format_option, note
-from raycons.cli.tools.options import choice_option, path_option
 from raycons.errors import BadArgument, ClusterError
 from raycons.lab.bench.options import PROFILES
 

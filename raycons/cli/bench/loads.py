@@ -7,8 +7,8 @@ import click
 
 from raycons.cli.bench.options import cluster_and_format, load_options
 from raycons.cli.bench.running import rows_table, run, run_benchmark
+from raycons.cli.options import choice_option, count_option
 from raycons.cli.output import Format, emit, fields, format_option
-from raycons.cli.tools.options import count_option
 
 
 @click.command()
@@ -28,12 +28,11 @@ def write(**options: Any) -> None:
 
 @click.command()
 @load_options
-@click.option(
+@choice_option(
     "--level",
-    type=click.Choice(["linearizable", "session", "stale"]),
-    default="linearizable",
-    show_default=True,
-    help="How recent the results must be.",
+    ["linearizable", "session", "stale"],
+    "linearizable",
+    "How recent the results must be.",
 )
 @click.option("--max-lag", type=float, help="The maximum age of a session read, in seconds.")
 @count_option("--processes", 1, "Spread the clients over this many processes.")

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, cast
 
 import click
 
+from raycons.cli.options import Decorator, choice_option, count_option, positive_option
 from raycons.cli.output import format_option
 from raycons.cli.session import quorums_option, roles_option
-from raycons.cli.tools.options import Decorator, choice_option, count_option, positive_option
 from raycons.config import PROTOCOLS
 from raycons.lab.bench.options import STORAGES, TRANSPORTS
 

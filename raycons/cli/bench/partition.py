@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 from msgspec.structs import replace
-from rich.table import Table
+from rich.table import Column, Table
 
 from raycons.cli.bench.options import BenchTarget, cluster_and_format, out_option
 from raycons.cli.bench.running import on_cluster
-from raycons.cli.output import Format, emit, note
-from raycons.cli.tools.options import positive_option
+from raycons.cli.options import positive_option
+from raycons.cli.output import Format, emit, note, right_aligned
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -58,14 +58,12 @@ def cap(
 def _render_report(report: CapReport) -> RenderableType:
     who = "the leader" if report.cut_off_led else "a follower"
     table = Table(
+        *(Column(heading, no_wrap=True) for heading in ("side", "level")),
+        *right_aligned("answered", "median", "p99", "oldest answer"),
         title=f"{report.seconds:g} s without member {report.cut_off}, {who}",
         caption=f"{report.requests_per_second:g} requests per second per client, each with a "
         f"timeout of {report.timeout_ms:g} ms",
     )
-    for heading in ("side", "level"):
-        table.add_column(heading, no_wrap=True)
-    for heading in ("answered", "median", "p99", "oldest answer"):
-        table.add_column(heading, justify="right")
     side = ""
     for one in report.served:
         if side and one.side != side:

@@ -96,9 +96,8 @@ def render_comparison(report: PeerReport) -> RenderableType:
             ),
             _format_ratio(row.p50_ratio, "as fast"),
         )
-    promises = Table(title="what an acknowledgment guarantees", title_justify="left")
-    for column in ("", "version", "on disk", "client"):
-        promises.add_column(column)
+    title = "what an acknowledgment guarantees"
+    promises = Table("", "version", "on disk", "client", title=title, title_justify="left")
     told = {(row.subject, row.version, row.durable, row.asked_with): None for row in report.rows}
     for promise in told:
         promises.add_row(*promise)

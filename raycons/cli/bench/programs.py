@@ -11,9 +11,9 @@ from rich.table import Table
 
 from raycons.cli.bench.options import BenchTarget, cluster_and_format
 from raycons.cli.bench.running import progress, rows_table, run_benchmark
+from raycons.cli.options import choice_option, count_option, number_option
 from raycons.cli.output import Format, emit, format_option, text
 from raycons.cli.tools.isolation import has_chosen_ray
-from raycons.cli.tools.options import count_option
 from raycons.errors import BadArgument
 
 CASES = (
@@ -23,20 +23,9 @@ CASES = (
 
 
 @click.command(name="map")
-@click.option(
-    "--job",
-    type=click.Choice(["tasks", "waits", "embed", "stages", "hang", "files"]),
-    default="tasks",
-    show_default=True,
-)
+@choice_option("--job", ["tasks", "waits", "embed", "stages", "hang", "files"], "tasks")
 @count_option("--units", help="The default depends on --job.")
-@click.option(
-    "--unit-ms",
-    type=click.FloatRange(min=0),
-    default=0.0,
-    show_default=True,
-    help="How long each unit of --job tasks sleeps.",
-)
+@number_option("--unit-ms", 0.0, "How long each unit of --job tasks sleeps.")
 @click.option(
     "--result-bytes",
     type=click.IntRange(min=0, max=1 << 20),

@@ -8,8 +8,8 @@ from rich.table import Table
 from raycons.cli.bench.options import BenchTarget, cluster_and_format, comma_separated
 from raycons.cli.bench.running import rows_table, run_benchmark
 from raycons.cli.dashboard import check_extra
+from raycons.cli.options import count_option, number_option, positive_option
 from raycons.cli.output import Format, emit, fields, format_option, note
-from raycons.cli.tools.options import count_option, positive_option
 
 PARTS = ("cost", "lag", "continuing", "repeated")  # of `archive`
 
@@ -56,13 +56,7 @@ def transactions(**options: Any) -> None:
     "many keys, half as many items, and one queue per 500 units.",
     least=10,
 )
-@click.option(
-    "--seconds",
-    type=click.FloatRange(min=0.1),
-    default=1,
-    show_default=True,
-    help="Seconds per load.",
-)
+@number_option("--seconds", 1, "Seconds per load.", least=0.1)
 @count_option("--rounds", 60)
 @cluster_and_format
 def dashboard(place: BenchTarget, **options: Any) -> None:

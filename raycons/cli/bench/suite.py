@@ -8,8 +8,8 @@ import msgspec
 
 from raycons.cli.bench.options import chosen_grid, grid_option, hosts_option
 from raycons.cli.bench.running import run_missing_rounds
+from raycons.cli.options import choice_option, path_option
 from raycons.cli.output import Format, emit, format_option, note
-from raycons.cli.tools.options import choice_option, path_option
 from raycons.lab.bench.options import FAMILIES, PROFILES
 
 

@@ -5,7 +5,6 @@ demo_compare                 `raycons demo --compare`
 chaos, chaos_transactions    faults on real clusters
 chaos_losses                 the fault that destroys Ray and all disks
 isolation                    keeps demos and benchmarks from the user's Ray, data and archive
-options                      kinds of options, also for the benchmarks
 proofs                       prints the measurements, the proofs and the verdict of a run
 simulate, mutants, explore   the simulator, its planted bugs, and model checking
 check                        checks a recorded history

@@ -16,11 +16,11 @@ from rich.table import Table
 
 from raycons.charts.saving import check_file_name, save_picture
 from raycons.cli.bench.options import BenchTarget, cluster_and_format
+from raycons.cli.options import count_option, path_option, positive_option
 from raycons.cli.output import Format, check_directory, emit, fields, right_aligned, stderr
 from raycons.cli.session import configure_ray
 from raycons.cli.tools import chaos_losses
 from raycons.cli.tools.isolation import chosen_address, has_chosen_ray, isolated_command, ray_option
-from raycons.cli.tools.options import count_option, path_option, positive_option
 from raycons.cli.tools.proofs import NOTHING_LOST, outcome_counts, proof_table, verdict_line
 from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument

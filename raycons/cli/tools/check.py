@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from raycons.cli.options import number_option, path_option
 from raycons.cli.output import (
     Format,
     check_directory,
@@ -19,7 +20,6 @@ from raycons.cli.output import (
     note,
     stdout,
 )
-from raycons.cli.tools.options import path_option
 from raycons.errors import BadArgument, BadHistory
 from raycons.util.formatting import printable
 from raycons.verify import Model, Verdict, check, read_history
@@ -42,13 +42,7 @@ STDIN = Path("/dev/stdin")
     metavar="NAME",
     help=f"{', '.join(BUILT_IN)}; or a class of your own: FILE.py:Class, package.module:Class.",
 )
-@click.option(
-    "--timeout",
-    type=click.FloatRange(min=0),
-    default=60.0,
-    show_default=True,
-    help="Give up without a verdict after this many seconds.",
-)
+@number_option("--timeout", 60.0, "Give up without a verdict after this many seconds.")
 @path_option(
     "--picture", help="Write a chart of the violation to this .svg, .png, .pdf or .html file."
 )

@@ -13,10 +13,10 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.text import Text
 
 from raycons.cli.dashboard import port_option, serve_demo
+from raycons.cli.options import path_option
 from raycons.cli.output import Format, emit, fields, format_option, note, stderr
 from raycons.cli.session import configure_ray
 from raycons.cli.tools.isolation import isolated_command
-from raycons.cli.tools.options import path_option
 from raycons.cli.tools.proofs import NOTHING_LOST, outcome_counts, proof_table, verdict_line
 
 if TYPE_CHECKING:

@@ -5,11 +5,12 @@ from contextlib import nullcontext
 from pathlib import Path
 
 import click
-from rich.table import Table
+from rich.table import Column, Table
 
 from raycons.charts import combined
 from raycons.charts.saving import check_file_name
 from raycons.cli.hints import AliasGroup
+from raycons.cli.options import count_option, path_option
 from raycons.cli.output import (
     Format,
     check_directory,
@@ -17,10 +18,10 @@ from raycons.cli.output import (
     fields,
     format_option,
     note,
+    right_aligned,
     stdout,
     text,
 )
-from raycons.cli.tools.options import count_option, path_option
 from raycons.errors import BadArgument
 from raycons.selftest.atomic_commit.protocols import PROTOCOLS, ProtocolAnalysis, analyze_protocol
 from raycons.selftest.model_checking.charts import chart_of
@@ -47,7 +48,6 @@ def command() -> None:
 @count_option("--acceptors", help="Default: 3.")
 @click.option(
     "--rounds",
-    default=None,
     metavar="N[,N...]",
     help="The highest ballot round: one number for all proposers, or one for each. Default: 1.",
 )
@@ -57,7 +57,6 @@ def command() -> None:
 @click.option(
     "--mistake",
     type=click.Choice([each.name for each in all_synod_mutants()]),
-    default=None,
     help="Plant a bug. The scope defaults to one that exposes it.",
 )
 @path_option(
@@ -165,14 +164,13 @@ def _table(found: ProtocolAnalysis) -> Table:
     if protocol.fewer:
         caption += "\nWith both failures: one acceptor, which does not crash, instead of three."
     table = Table(
+        Column("with", style="cyan"),
+        *right_aligned(*(each.failure for each in found.verdicts)),
         title=f"{protocol.title}, every order of events",
         title_justify="left",
         caption=caption,
         caption_justify="left",
     )
-    table.add_column("with", style="cyan")
-    for each in found.verdicts:
-        table.add_column(each.failure, justify="right")
     rows = {
         "states": [text(each.states) for each in found.verdicts],
         "transitions": [text(each.transitions) for each in found.verdicts],

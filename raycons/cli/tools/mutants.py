@@ -6,10 +6,10 @@ from pathlib import Path
 
 import click
 from rich.console import Group
-from rich.table import Column, Table
+from rich.table import Table
 
-from raycons.cli.output import Format, Text, emit, format_option, right_aligned, stdout
-from raycons.cli.tools.options import count_option
+from raycons.cli.options import count_option
+from raycons.cli.output import Format, Text, emit, format_option, new_table, right_aligned, stdout
 from raycons.cli.tools.simulate import counting, fault_seconds_option, print_story
 from raycons.selftest.mutants import Mutant, choose, page
 from raycons.selftest.mutants.detection import MutationReport, run_campaigns, run_unmutated
@@ -28,13 +28,10 @@ LISTED = ("name", "duty", "description", "source")  # by `--list`; as in `Mutant
 @count_option("--seeds", 200, "The limit for each campaign.")
 @fault_seconds_option
 @count_option("--jobs", 1)
-@click.option(
-    "--seed", type=int, default=None, help="Run one mutant with this seed, and print its events."
-)
+@click.option("--seed", type=int, help="Run one mutant with this seed, and print its events.")
 @click.option(
     "--update",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    default=None,
     help="Also write the tables of complete groups between the markers of this file.",
 )
 @format_option
@@ -99,8 +96,7 @@ def replay(mutant: Mutant, seed: int, seconds: float) -> int:
 
 
 def _list_table(listed: Sequence[dict[str, str]]) -> Table:
-    headings = "mutant", "group", "description", "source"
-    table = Table(*(Column(heading, overflow="fold") for heading in headings))
+    table = new_table("mutant", "group", "description", "source")
     for one in listed:
         table.add_row(*one.values())
     return table

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
+from raycons.cli.options import path_option
 from raycons.cli.output import Format, emit, format_option, note, text
-from raycons.cli.tools.options import path_option
 from raycons.lab.bench.options import TOLERANCE_PERCENT
 
 if TYPE_CHECKING:

@@ -9,6 +9,7 @@ import msgspec
 from rich.progress import Progress
 from rich.table import Table
 
+from raycons.cli.options import choice_option, count_option, path_option, positive_option
 from raycons.cli.output import (
     Format,
     check_directory,
@@ -19,7 +20,6 @@ from raycons.cli.output import (
     stderr,
     stdout,
 )
-from raycons.cli.tools.options import choice_option, count_option, path_option, positive_option
 from raycons.errors import BadArgument
 from raycons.lab.simulation.scenario import Scenario
 from raycons.selftest.simulation.campaign import (
@@ -44,14 +44,13 @@ fault_seconds_option = positive_option(
 @choice_option("--protocol", PROTOCOLS, "raft")
 @count_option("--seeds", 100)
 @click.option("--first-seed", type=int, default=0, show_default=True, help="The first seed.")
-@click.option("--seed", type=int, default=None, help="Run only this seed.")
+@click.option("--seed", type=int, help="Run only this seed.")
 @fault_seconds_option
 @count_option("--jobs", 1)
 @click.option(
     "--check-determinism",
     "compared",
     type=click.IntRange(min=1),
-    default=None,
     metavar="N",
     help="Run N seeds twice instead, in processes with different hash seeds, and compare.",
 )

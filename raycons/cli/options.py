@@ -1,4 +1,4 @@
-"""Kinds of options that the tools and the benchmarks share."""
+"""Kinds of options that the commands share."""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -17,15 +17,24 @@ def count_option(
     return click.option(flag, type=kind, default=default, show_default=True, help=help)
 
 
+def number_option(flag: str, default: float, help: str, *, least: float = 0) -> Decorator:
+    """An option for a number from `least` on."""
+    kind = click.FloatRange(min=least)
+    return click.option(flag, type=kind, default=default, show_default=True, help=help)
+
+
 def positive_option(flag: str, default: float, help: str) -> Decorator:
     """An option for a number above 0."""
     kind = click.FloatRange(min=0, min_open=True)
     return click.option(flag, type=kind, default=default, show_default=True, help=help)
 
 
-def choice_option(flag: str, choices: Sequence[str], default: str) -> Decorator:
+def choice_option(
+    flag: str, choices: Sequence[str], default: str, help: str | None = None
+) -> Decorator:
     """An option for one of some words."""
-    return click.option(flag, type=click.Choice(choices), default=default, show_default=True)
+    kind = click.Choice(choices)
+    return click.option(flag, type=kind, default=default, show_default=True, help=help)
 
 
 def path_option(*names: str, help: str, dir_okay: bool = True, **more: Any) -> Decorator:
