@@ -76,7 +76,6 @@ class Line(NamedTuple):
 
     @property
     def earlier_name(self) -> str:
-        """The name of the faint line."""
         return f"{self.name}, earlier run"
 
 

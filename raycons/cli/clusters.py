@@ -488,7 +488,6 @@ def _verify(name: str | None, form: Format, timeout: float) -> int:
 
 
 def _integrity_table(report: IntegrityReport) -> Group:
-    """The result of a check for a terminal."""
     table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), pad_edge=False, show_edge=False)
     for column in ("id", "store", "comparison", "digest"):
         table.add_column(column, no_wrap=True)

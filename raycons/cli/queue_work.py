@@ -98,7 +98,6 @@ class _Signals:
         self.is_idle = False  # whether the next one raises `_Stopped`
 
     def received(self, number: int) -> None:
-        """The handler."""
         self.numbers.append(number)
         if self.is_idle:
             self.is_idle = False

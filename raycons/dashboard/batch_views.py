@@ -56,12 +56,10 @@ class BatchViews:
         self._failures.reading.expire()
 
     def close(self) -> None:
-        """End the readings that are in progress."""
         self._failures.reading.cancel()
         self._latest.cancel()
 
     async def batch(self, query: Query) -> doc.Batch:
-        """The batch's page."""
         batch, progress = self.reader.batch, self._progress
         load = listings.shard_text if progress.output else listings.input_text
         running, durations, failures, latest, (done, failed) = await asyncio.gather(
@@ -98,7 +96,6 @@ class BatchViews:
         return doc.Failures(progress=progress, group=group, units=found, next=following)
 
     async def unit(self, query: Query) -> doc.UnitDetails:
-        """The page of a unit."""
         reader = self.reader
         number = await self._number_of(query["key"]) if "key" in query else query.number("number")
         found = await retry_until_timeout(lambda: reader.unit(number), SLOW_S)

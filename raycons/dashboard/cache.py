@@ -50,7 +50,6 @@ class Reading[T]:
         self._tried_at = -math.inf
 
     def cancel(self) -> None:
-        """End the attempt that is in progress."""
         if self._task is not None:
             self._task.cancel()
 
@@ -129,6 +128,5 @@ class Cache:
             reading.expire()
 
     def clear(self) -> None:
-        """Drop all readings."""
         while self._readings:
             self._readings.popitem()[1].cancel()

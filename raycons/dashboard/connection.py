@@ -59,7 +59,6 @@ class Connection:
         return self.status
 
     async def close(self) -> None:
-        """Close the handle."""
         cluster, self._cluster = self._cluster, None
         if cluster is not None:
             await cluster.close()

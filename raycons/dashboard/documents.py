@@ -184,7 +184,6 @@ class UnitDetails(Document, frozen=True, kw_only=True):
     is_other_code: bool = False
 
     def older_by(self, seconds: float) -> UnitDetails:
-        """The same after some time."""
         age_s = None if self.age_s is None else round(self.age_s + seconds, 3)
         return msgspec.structs.replace(self, age_s=age_s)
 

@@ -23,7 +23,6 @@ class History:
         self._elections: dict[int, tuple[float, Election]] = {}  # by term, with their times
 
     def add(self, name: Hashable, now: float, value: float) -> None:
-        """Add a point to a series."""
         self._series.setdefault(name, deque(maxlen=MAX_POINTS)).append((now, value))
         self._series.move_to_end(name)
         if len(self._series) > MAX_SERIES:

@@ -48,7 +48,6 @@ class Dashboard:
         self._outgoing = Outgoing()
 
     async def answer(self, request: web.BaseRequest) -> web.Response:
-        """The answer to any request."""
         path, _, parameters = request.raw_path.partition("?")
         *_, folder, leaf = ["", *path.split("/")]
         if reason := self._access.refuses_host(request.host):

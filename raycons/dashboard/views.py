@@ -129,7 +129,6 @@ class Views:
             reading.expire()
 
     def close(self) -> None:
-        """End the readings that are in progress."""
         self._cache.clear()
         for views in self._of_batches.values():
             views.close()

@@ -45,7 +45,6 @@ class ExperimentCase(StandaloneCase, frozen=True, kw_only=True):
 
     @property
     def round_s(self) -> float:
-        """The approximate duration of a round."""
         load = self.load
         if self.case.is_simulated:
             seconds = self.trials if self.fault else load.warm_up_s + load.seconds

@@ -84,7 +84,6 @@ class Probe:
         return self._client.leader
 
     def has_all_reads(self) -> bool:
-        """Whether each read has ended."""
         return all(call.is_write or call.end_s is not None for call in self.calls)
 
     def _run(self, action: Callable[[], None]) -> None:

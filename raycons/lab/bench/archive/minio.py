@@ -32,7 +32,6 @@ class S3Server(NamedTuple):
 
     @property
     def endpoint(self) -> str:
-        """Its URL."""
         return f"http://{LOOPBACK}:{self.port}"
 
     @property

@@ -27,7 +27,6 @@ class Proxy(socketserver.ThreadingTCPServer):
 
     @property
     def port(self) -> int:
-        """Where it listens."""
         return self.server_address[1]
 
 

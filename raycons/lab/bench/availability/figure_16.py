@@ -64,7 +64,6 @@ class Times(msgspec.Struct, frozen=True, kw_only=True):
     max_ms: float
 
     def figures(self) -> dict[str, float]:
-        """The figures by name."""
         return {name: getattr(self, name) for name in self.__struct_fields__ if name != "trials"}
 
 

@@ -22,7 +22,6 @@ class Interruption(NamedTuple):
 
     @property
     def seconds(self) -> float:
-        """The duration of the interruption."""
         return self.end - self.begin
 
 

@@ -46,7 +46,6 @@ class PostgresServer:
 
     @property
     def dsn(self) -> str:
-        """The connection string."""
         return f"host={self.folder} dbname=postgres user=postgres"
 
     @property

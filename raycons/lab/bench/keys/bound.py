@@ -46,7 +46,6 @@ class FramedConnection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keep the transport for answers."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop's is not a subclass
 
     def data_received(self, data: bytes) -> None:
@@ -64,7 +63,6 @@ class FramedConnection(asyncio.Protocol):
         del buffer[:start]
 
     def send(self, message: Any) -> None:
-        """Write one frame."""
         assert self._transport is not None
         data = _encode(message)
         self._transport.write(len(data).to_bytes(HEADER_BYTES, "little") + data)

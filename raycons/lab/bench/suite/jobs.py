@@ -82,7 +82,6 @@ class Dashboard(JobSubmissionClient):
         return sorted(name for names in groups.values() for name in names)
 
     def read(self, node: str, file: str) -> bytes:
-        """A file's content."""
         reply = self._get(
             "/api/v0/logs/file", node_id=node, filename=file, lines=-1, timeout=READ_TIMEOUT_S
         )

@@ -90,7 +90,6 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         return any(planned.case.is_simulated for planned in self.cases)
 
     def rounds_of(self, planned: PlannedCase) -> int:
-        """The number of rounds of a case."""
         return min(self.rounds, planned.most_rounds)
 
     @property
@@ -102,6 +101,5 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         return found
 
     def only(self, families: Collection[Family]) -> Plan:
-        """The part of the plan with these families."""
         kept = tuple(planned for planned in self.cases if planned.case.family in families)
         return msgspec.structs.replace(self, cases=kept)

@@ -181,7 +181,6 @@ class Case(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def clients_by_location(self) -> dict[str, int]:
-        """The number of clients in each of `locations`."""
         weights = self.weights or [1.0] * len(self.locations)
         turns = take_turns(weights, int(self.parameters["clients"])) if weights else []
         return {name: turns.count(number) for number, name in enumerate(self.locations)}
@@ -368,7 +367,6 @@ class MemoryStore(dict[str, Result]):
         return self.get(name)
 
     def save(self, result: Result, samples: object = None, operations: object = None) -> None:
-        """Keep a result."""
         self[result.case.name] = result
 
 

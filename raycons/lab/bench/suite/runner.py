@@ -79,7 +79,6 @@ class StandaloneCase(PlannedCase, frozen=True, kw_only=True):
     """A case that starts and stops everything that it needs."""
 
     async def measure(self, number: int) -> Measurement:
-        """Measure the round with this number."""
         raise NotImplementedError
 
 

@@ -195,7 +195,6 @@ class ClusterCase(PlannedCase, frozen=True, kw_only=True):
 
     @property
     def setup(self) -> Setup:
-        """The cluster."""
         return self.dedicated or Setup(self.shape)
 
     @property

@@ -29,7 +29,6 @@ class SuiteSummary(msgspec.Struct, frozen=True):
 
     @property
     def failed(self) -> int:
-        """The number of cases that failed."""
         return sum(bool(case.problem) and not case.absent for case in self.cases)
 
 

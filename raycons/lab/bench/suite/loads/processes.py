@@ -128,7 +128,6 @@ class ClientProcess:
         self._max_in_flight = min(MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES // max(share.value_bytes, 1))
 
     async def closed_loop(self) -> Measured[ClosedLoopResult]:
-        """Measure the clients."""
         loop = await closed_loop(
             *self._operations,
             clients=self._share.clients,

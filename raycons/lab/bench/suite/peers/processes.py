@@ -62,11 +62,9 @@ class ProcessGroup:
             )
 
     def pid(self, name: str) -> int:
-        """The id of one of the processes."""
         return self._running[name].pid
 
     def send_signal(self, name: str, number: int) -> None:
-        """Send a signal to one of the processes."""
         self._running[name].send_signal(number)
 
     async def wait_until_ready[T](self, look: Callable[[], Awaitable[T | None]]) -> T:

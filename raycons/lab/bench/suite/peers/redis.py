@@ -58,7 +58,6 @@ class Connection(asyncio.Protocol):
         self._transport.close()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keep the transport for requests."""
         self._transport = cast(asyncio.Transport, transport)
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -68,7 +67,6 @@ class Connection(asyncio.Protocol):
             self._done.set_exception(ConnectionResetError("the connection was closed"))
 
     def data_received(self, data: bytes) -> None:
-        """Collect answers."""
         self._reader.feed(data)
         while (answer := self._reader.gets()) is not False:
             self._answers.append(answer)

@@ -107,7 +107,6 @@ class ThreadsafeFutures:
         self._outcomes: list[Outcome] = []
 
     def create_future(self) -> asyncio.Future[Any]:
-        """Create the future of an answer."""
         return self._loop.create_future()
 
     def set_result(

@@ -64,7 +64,6 @@ class WatchStream(asyncio.Protocol):
         self._transport.write(connection_preface() + call + frame(DATA, 0, STREAM, self._requests))
 
     def connection_lost(self, error: Exception | None) -> None:
-        """Report it."""
         self.lost = True
         self._news()
 

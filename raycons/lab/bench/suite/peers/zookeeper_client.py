@@ -33,14 +33,12 @@ class Session(asyncio.Protocol):
         self.opened: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
     def create(self, path: bytes, value: bytes) -> asyncio.Future[bytes]:
-        """Create a node."""
         everybody = OPEN_TO_ALL + _encode_buffer(b"world") + _encode_buffer(b"anyone")
         return self._request(
             CREATE, _encode_buffer(path) + _encode_buffer(value) + everybody + PERSISTENT
         )
 
     def set(self, path: bytes, value: bytes) -> asyncio.Future[bytes]:
-        """Write to a node."""
         return self._request(SET_DATA, _encode_buffer(path) + _encode_buffer(value) + ANY_VERSION)
 
     def get(self, path: bytes) -> asyncio.Future[bytes]:
