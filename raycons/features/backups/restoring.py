@@ -16,6 +16,7 @@ from raycons.runtime.cluster.joining import Connection
 from raycons.runtime.cluster.ray_connection.shipping import worker_runtime_env
 from raycons.runtime.cluster.settings import settings_for_restore
 from raycons.runtime.cluster.supervision.initial_state import InitialState
+from raycons.runtime.member.ray_support.portable import on_node
 from raycons.runtime.member.storage.layout import LogBase
 from raycons.runtime.state_machines.contract import STAMPED_FORMAT
 from raycons.runtime.state_machines.restored import SKIPPED_INDEXES
@@ -84,10 +85,7 @@ async def _with_progress(
 def _start_local_source(file: Path, name: str) -> Any:
     """An actor on this node that reads the file, until this process ends or drops it."""
     import ray
-    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
-    actor = ray.remote(num_cpus=0)(BackupSource)
-    return actor.options(scheduling_strategy=here, runtime_env=worker_runtime_env() or {}).remote(
-        os.path.abspath(file), name
-    )
+    here = on_node(ray.get_runtime_context().get_node_id())
+    actor = ray.remote(num_cpus=0, runtime_env=worker_runtime_env() or {}, **here)(BackupSource)
+    return actor.remote(os.path.abspath(file), name)

@@ -41,6 +41,7 @@ from raycons.runtime.cluster.store_holders import (
 )
 from raycons.runtime.green_threads import Executor
 from raycons.runtime.member.ray_support.lookup import call_in_thread, ray_connection_id
+from raycons.runtime.member.ray_support.portable import on_node
 from raycons.runtime.member.spec import FIXED_WINDOW, with_default_window
 from raycons.runtime.store import directory
 from raycons.runtime.store.clones import has_stores, host_id_location, renew_host_id
@@ -246,7 +247,6 @@ async def _on_every_node(
     only: Collection[str] | None = None,
 ) -> dict[str, Any]:
     import ray
-    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
     alive = [node for node in await call_in_thread(ray_nodes) if node["Alive"]]
     if only is not None:
@@ -264,8 +264,7 @@ async def _on_every_node(
             call = partial(function, *arguments, node)
             answer = asyncio.get_running_loop().run_in_executor(_HERE, call)
         else:
-            pinned = NodeAffinitySchedulingStrategy(node, soft=False)
-            answer = task.options(scheduling_strategy=pinned).remote(*arguments, node)
+            answer = task.options(**on_node(node)).remote(*arguments, node)
         try:
             return await first_completed(answer, _watch_raylet(raylet, timeout_s or TASK_S))
         except ray.exceptions.RayTaskError as error:

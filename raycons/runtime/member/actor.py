@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from raycons.runtime.member.ray_support.portable import portable, remote_class
+from raycons.runtime.member.ray_support.portable import actor_options, portable, remote_class
 from raycons.runtime.member.ray_support.releases import Introduction
 from raycons.runtime.member.spec import MemberInfo, MemberSpec, TraceEvents
 
@@ -130,22 +130,12 @@ class Member:
 
 def member_class(name: str, node: str | None) -> Any:
     """The actor class with its options: its `name` in Ray, and its `node` (None: any)."""
-    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-
-    from raycons.runtime.member.ray_support.naming import NAMESPACE
     from raycons.runtime.transport.actor_clients import MAX_CLIENTS
     from raycons.runtime.transport.actor_mailbox import MAX_HELD
 
-    options: dict[str, Any] = {
-        "num_cpus": 0,
-        "max_restarts": -1,
-        "max_task_retries": 0,  # Ray must not repeat a call that may have happened
-        "max_concurrency": MAX_CLIENTS * MAX_HELD + OTHER_CALLS,
-        "name": name,
-        "namespace": NAMESPACE,
-        "lifetime": "detached",
-    }
-    if node is not None:
-        options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(node, soft=False)
     kind: type = portable(Member)
-    return remote_class(kind).options(**options)
+    return remote_class(kind).options(
+        **actor_options(name, node),
+        lifetime="detached",
+        max_concurrency=MAX_CLIENTS * MAX_HELD + OTHER_CALLS,
+    )

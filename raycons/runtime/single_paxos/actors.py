@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from raycons.runtime.single_paxos.spec import AcceptorStatus, Envelope, Nonces, SynodSpec
@@ -72,28 +72,3 @@ class LearnerActor(_SynodActor):
 
     async def learn(self, nonces: Nonces, timeout_s: float) -> bytes:
         return await self._process.learn(nonces, timeout_s)
-
-
-def actor_class(kind: type, name: str, node: str | None = None) -> Any:
-    """The actor class with its options: its `name` in Ray, and its `node` (None: any).
-
-    The actor ends with the program that starts it.
-    """
-    import ray
-    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
-
-    from raycons.runtime.cluster.ray_connection.shipping import worker_runtime_env
-    from raycons.runtime.member.ray_support.naming import NAMESPACE
-    from raycons.runtime.member.ray_support.portable import portable
-
-    options: dict[str, Any] = {
-        "num_cpus": 0,
-        "max_restarts": -1,
-        "max_task_retries": 0,  # Ray must not repeat a call that may have happened
-        "name": name,
-        "namespace": NAMESPACE,
-        "runtime_env": worker_runtime_env() or {},
-    }
-    if node is not None:
-        options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(node, soft=False)
-    return ray.remote(portable(kind)).options(**options)

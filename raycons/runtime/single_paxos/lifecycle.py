@@ -14,13 +14,9 @@ from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
 from raycons.runtime.cluster.ray_connection.nodes import ray_nodes
 from raycons.runtime.cluster.ray_connection.shipping import lacks_raycons, worker_runtime_env
 from raycons.runtime.member.ray_support.lookup import call_in_thread
+from raycons.runtime.member.ray_support.portable import actor_options, portable
 from raycons.runtime.serialization.codecs import ValueCodec
-from raycons.runtime.single_paxos.actors import (
-    AcceptorActor,
-    LearnerActor,
-    ProposerActor,
-    actor_class,
-)
+from raycons.runtime.single_paxos.actors import AcceptorActor, LearnerActor, ProposerActor
 from raycons.runtime.single_paxos.arguments import SynodSettings
 from raycons.runtime.single_paxos.handle import AsyncSynod, end_actors
 from raycons.runtime.single_paxos.hosts import remove_everywhere
@@ -51,8 +47,13 @@ async def start_synod[V](
 
 
 async def _start[V](spec: SynodSpec, codec: ValueCodec[V], made: list[Any]) -> AsyncSynod[V]:
+    import ray
+
     def start(kind: type, name: str, *arguments: Any, node: str | None = None) -> Any:
-        actor = actor_class(kind, spec.actor(name), node).remote(spec, *arguments)
+        """The actor ends with this program."""
+        options = actor_options(spec.actor(name), node)
+        options["runtime_env"] = worker_runtime_env() or {}
+        actor = ray.remote(portable(kind)).options(**options).remote(spec, *arguments)
         made.append(actor)
         return actor
 

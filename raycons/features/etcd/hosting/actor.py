@@ -8,8 +8,7 @@ from raycons.features.etcd.hosting.gateway_config import GatewayReport
 from raycons.features.etcd.settings import EtcdSettings
 from raycons.runtime.cluster.member_actors import GONE_S, ClusterSpec, end_actor
 from raycons.runtime.member.ray_support.lookup import actor_named, actor_names, call_in_thread
-from raycons.runtime.member.ray_support.naming import NAMESPACE
-from raycons.runtime.member.ray_support.portable import portable
+from raycons.runtime.member.ray_support.portable import actor_options, portable
 
 CLOSE_S = 3.0  # for a gateway to end its calls and to free its port
 
@@ -60,17 +59,9 @@ def running_gateways(cluster: str) -> list[str]:
 def run_gateway(name: str, node: str, cluster_spec: ClusterSpec, settings: EtcdSettings) -> Any:
     """The actor `name`, which is started on `node` unless it exists. May block."""
     import ray
-    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    actor = ray.remote(portable(EtcdGateway)).options(
-        num_cpus=0,
-        max_restarts=-1,
-        name=name,
-        namespace=NAMESPACE,
-        lifetime="detached",
-        get_if_exists=True,
-        scheduling_strategy=NodeAffinitySchedulingStrategy(node, soft=False),
-    )
+    options = {**actor_options(name, node), "lifetime": "detached", "get_if_exists": True}
+    actor = ray.remote(portable(EtcdGateway)).options(**options)
     return actor.remote(name, cluster_spec, settings)
 
 

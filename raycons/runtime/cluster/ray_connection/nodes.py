@@ -25,8 +25,7 @@ from raycons.runtime.member.ray_support.lookup import (
     call_in_thread,
     translate_ray_error,
 )
-from raycons.runtime.member.ray_support.naming import NAMESPACE
-from raycons.runtime.member.ray_support.portable import portable
+from raycons.runtime.member.ray_support.portable import actor_options, portable
 from raycons.runtime.ray_internals import gcs
 from raycons.runtime.ray_internals.process import log_directory
 from raycons.runtime.system import processes
@@ -54,10 +53,9 @@ def run_on_head(kind: type, name: str, cluster: str, environment: dict[str, Any]
     """
     import ray
 
-    actor = ray.remote(num_cpus=0, max_restarts=-1, max_task_retries=0)(portable(kind)).options(
+    actor = ray.remote(portable(kind)).options(
+        **actor_options(name),
         resources={ON_HEAD: 0.001},
-        name=name,
-        namespace=NAMESPACE,
         lifetime="detached",
         get_if_exists=True,
         runtime_env=environment or {},

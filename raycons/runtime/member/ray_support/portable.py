@@ -1,4 +1,4 @@
-"""Actor classes that programs of other releases can call.
+"""Actor classes that programs of other releases can call, and the options of named actors.
 
 A program that finds an actor by name unpickles its class, and Ray pickles each method by its name.
 If the program's release lacks one of them, Ray substitutes a class whose methods take no arguments.
@@ -8,6 +8,8 @@ So Ray gets a subclass whose methods are pickled by value, and find the real one
 from functools import cache
 from inspect import isfunction
 from typing import Any
+
+from raycons.runtime.member.ray_support.naming import NAMESPACE
 
 
 @cache
@@ -36,3 +38,22 @@ def remote_class(kind: type[Any]) -> Any:
     import ray
 
     return ray.remote(kind)
+
+
+def actor_options(name: str, node: str | None = None) -> dict[str, Any]:
+    """Ray's options for an actor of raycons that Ray restarts, on its `node` (None: any)."""
+    return {
+        "name": name,
+        "namespace": NAMESPACE,
+        "num_cpus": 0,
+        "max_restarts": -1,
+        "max_task_retries": 0,  # Ray must not repeat a call that may have happened
+        **({} if node is None else on_node(node)),
+    }
+
+
+def on_node(node: str) -> dict[str, Any]:
+    """Ray's option for a task or actor that runs on this node, or not at all."""
+    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+    return {"scheduling_strategy": NodeAffinitySchedulingStrategy(node, soft=False)}
