@@ -1,6 +1,7 @@
 """Writes a running cluster into a file; `restoring` makes a new cluster of it."""
 
 import asyncio
+import itertools
 import logging
 import random
 import time
@@ -77,14 +78,13 @@ async def _copy(
     except MembersMissing:
         if not (member := await _pick_without_quorum(cluster_spec)):
             raise
-        piece = await _fetch_chunk(client, member, copy, 0, local=True)
-    made_at = time.time()
+        piece = await fetch_piece(client, member, (copy, 0), CHUNK_S, local=True)
     records = ((key, value) for _, key, value in decode_chunk(piece.records))
     header = BackupHeader(
         cluster=cluster_spec.name,
         uuid=cluster_spec.cluster_uuid,
         settings=encode_settings(cluster_spec.settings).decode(),
-        made_at=made_at,
+        made_at=time.time(),
         store_format=FORMAT,
         version=piece.version,
         revision=revision_in(records),
@@ -95,15 +95,13 @@ async def _copy(
     writer.begin(header)
     gauge = None if progress is None else BackupProgress(client, progress)
     try:
-        number = 0
-        while True:
+        for following in itertools.count(1):
             if gauge is not None:
                 await gauge.copied(piece.records)
             await asyncio.to_thread(writer.add, piece.records)
             if piece.final:
                 break
-            number += 1
-            piece = await _fetch_chunk(client, member, copy, number)
+            piece = await fetch_piece(client, member, (copy, following), CHUNK_S)
         size_bytes = await asyncio.to_thread(writer.finish)
     finally:
         if gauge is not None:
@@ -112,7 +110,7 @@ async def _copy(
         cluster=cluster_spec.name,
         file=str(writer.file),
         revision=header.revision,
-        made_at=made_at,
+        made_at=header.made_at,
         size_bytes=size_bytes,
     )
 
@@ -147,16 +145,15 @@ class BackupProgress:
 
 async def _begin_copy(client: AsyncClient, copy: int) -> tuple[int, BackupChunk]:
     """The member to copy, and its first piece. Only this part of a backup needs a quorum."""
-    member = await _pick_source_member(client)
-    return member, await _fetch_chunk(client, member, copy, 0)
+    member = random.choice(await members_to_copy(client, CHUNK_S))
+    return member, await fetch_piece(client, member, (copy, 0), CHUNK_S)
 
 
-async def _pick_source_member(client: AsyncClient) -> int:
-    """A follower that answers its leader, which has more to do; else the leader."""
-    leader = await client.inspect(timeout_s=CHUNK_S)
-    progress_of: dict[str, Any] = leader.get("followers", {})
-    followers = [int(id) for id, each in progress_of.items() if each["silent_s"] < 1]
-    return random.choice(followers) if followers else int(leader["id"])
+async def members_to_copy(client: AsyncClient, timeout_s: float) -> list[int]:
+    """The followers that answer their leader, which has more to do; else the leader."""
+    leader = await client.inspect(timeout_s=timeout_s)
+    followers = leader.get("followers", {}).items()
+    return [int(id) for id, each in followers if each["silent_s"] < 1] or [int(leader["id"])]
 
 
 async def _pick_without_quorum(cluster_spec: ClusterSpec) -> int:
@@ -173,10 +170,11 @@ async def _pick_without_quorum(cluster_spec: ClusterSpec) -> int:
     return member
 
 
-async def _fetch_chunk(
-    client: AsyncClient, member: int, copy: int, number: int, *, local: bool = False
+async def fetch_piece(
+    client: AsyncClient, member: int, piece_id: tuple[int, int], timeout_s: float, **asked: Any
 ) -> BackupChunk:
-    said = await client.inspect(member, copy=(copy, number), local=local, timeout_s=CHUNK_S)
+    """A piece of a member's state; `piece_id` has the copy's id and the piece's number."""
+    said = await client.inspect(member, copy=piece_id, timeout_s=timeout_s, **asked)
     piece = msgspec.convert(said, BackupChunk)
     if not piece.records:
         raise Unavailable(f"member {member} restarted or was unreachable while being copied")

@@ -9,8 +9,9 @@ from typing import Any
 import msgspec
 
 from raycons.consensus.quorum import Index
-from raycons.errors import RayconsError, Unavailable
+from raycons.errors import RayconsError
 from raycons.features.archive.running.tasks import Tasks
+from raycons.features.backups.saving import fetch_piece, members_to_copy
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.member_actors import MemberActors
 from raycons.runtime.member.protocol import (
@@ -62,10 +63,7 @@ class ClusterSource:
         if not number:
             while ahead:  # of a copy that has failed
                 ahead.pop().cancel()
-            leader = await self.client.inspect(timeout_s=READ_S)
-            followers = leader.get("followers", {}).items()
-            near = (int(id) for id, each in followers if each["silent_s"] < 1)
-            self._copied_from = next(near, int(leader["id"]))
+            self._copied_from = (await members_to_copy(self.client, READ_S))[0]
         while len(ahead) <= PIECES_AHEAD:
             reading = self._read_piece(copy, number + len(ahead), ahead[-1] if ahead else None)
             ahead.append(asyncio.create_task(reading))
@@ -82,13 +80,7 @@ class ClusterSource:
         if previous is not None and (await previous).final:
             return previous.result()
         member = self._copied_from
-        said = await self.client.inspect(
-            member, copy=(copy, number), history=True, timeout_s=READ_S
-        )
-        piece = msgspec.convert(said, BackupChunk)
-        if not piece.records:
-            raise Unavailable(f"member {member} restarted or was unreachable while being copied")
-        return piece
+        return await fetch_piece(self.client, member, (copy, number), READ_S, history=True)
 
     async def wait(self, seconds: float, beyond: Index) -> None:
         if self.wanted <= beyond:
