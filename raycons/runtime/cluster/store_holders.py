@@ -14,7 +14,6 @@ without that feature.
 """
 
 import contextlib
-import fcntl
 import os
 import select
 import signal
@@ -24,12 +23,11 @@ from textwrap import shorten
 
 import msgspec
 
-from raycons.errors import BadArgument, ClusterHeld, StoreError
+from raycons.errors import BadArgument, ClusterHeld, StoreError, StoreLocked
 from raycons.runtime.cluster.markers import recorded_root
 from raycons.runtime.member.ray_support.raylet import RAYLET_PID, is_raylet, raylet_of
-from raycons.runtime.store.directory import LOCK, default_root, find, replica_path
+from raycons.runtime.store.directory import LOCK, default_root, find, replica_path, take_lock
 from raycons.runtime.store.host import make_directory
-from raycons.runtime.store.permissions import FILE
 from raycons.runtime.system import processes
 
 END_S = 5.0  # for an orphan to end after it was killed
@@ -76,16 +74,10 @@ def lock_cluster(cluster: str) -> int | None:
     place = _lock_path(cluster)
     with contextlib.suppress(OSError, StoreError):
         make_directory(place)
-        lock = os.open(place / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE)
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            os.close(lock)
+            return take_lock(place)
+        except StoreLocked:
             time.sleep(WRITE_S)
-        else:
-            os.ftruncate(lock, 0)
-            os.pwrite(lock, f"{os.getpid()}\n".encode(), 0)
-            return lock
     check_not_held(cluster)
     return None
 

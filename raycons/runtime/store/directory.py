@@ -179,7 +179,7 @@ def open(
         )
     if not allow_network_file_system:
         check_local_file_system(path)
-    lock = _lock(path)
+    lock = take_lock(path)
     restrict_directory(root, cluster_name)
     try:
         identity = read_identity(path)
@@ -388,7 +388,7 @@ def _make_database(path: Path, nonce: int) -> None:
     sync_directory(path)
 
 
-def _lock(path: Path) -> int:
+def take_lock(path: Path) -> int:
     """An open file that holds the lock. Raises StoreLocked, with the holder's process id."""
     with as_store_error(path), contextlib.ExitStack() as on_failure:
         descriptor = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE)

@@ -8,7 +8,9 @@ the driver's folder in a running worker. A child that begins with such a path ta
 import contextlib
 import os
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+
+from raycons.runtime.system.own import with_variables
 
 PYTHON = (sys.executable, "-P")  # without the current folder on its path
 
@@ -25,15 +27,7 @@ def with_path(environment: Mapping[str, str], *more: str) -> dict[str, str]:
     return {**environment, "PYTHONPATH": os.pathsep.join(dict.fromkeys(folders))}
 
 
-@contextlib.contextmanager
-def safe_spawning() -> Iterator[None]:
+def safe_spawning() -> contextlib.AbstractContextManager[None]:
     """The same for the processes that `multiprocessing` starts in the block, with `python -c`."""
-    variables = {"PYTHONPATH": with_path(os.environ)["PYTHONPATH"], "PYTHONSAFEPATH": "1"}
-    former = {name: os.environ[name] for name in variables if name in os.environ}
-    os.environ.update(variables)
-    try:
-        yield
-    finally:
-        for name in variables:
-            del os.environ[name]
-        os.environ.update(former)
+    path = with_path(os.environ)["PYTHONPATH"]
+    return with_variables({"PYTHONPATH": path, "PYTHONSAFEPATH": "1"})

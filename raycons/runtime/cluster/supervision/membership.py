@@ -6,6 +6,7 @@ import logging
 import os
 import re
 from collections.abc import Awaitable, Callable, Collection
+from functools import partial
 from typing import Any
 
 from raycons.consensus.configuration import Configuration, Duty
@@ -100,26 +101,18 @@ class MemberManager:
                 self._name, actors.cluster_spec.settings, settings, compared, "is running"
             )
             return actors
-        return await self._create_or_resume(settings, asked, None, may_create)
+        return await self._brought_up(
+            settings,
+            lambda hosts: create_or_resume(self._name, settings, hosts, asked, None, may_create),
+        )
 
     async def _restore(self, settings: ClusterSettings, seed: InitialState) -> MemberActors:
         """A new cluster with the state of a backup; raises ClusterExists if there is one."""
         async with self._changing:
             if await self._find_usable() is not None:
                 raise_name_in_use(self._name, "is running")
-            return await self._create_or_resume(settings, COMPARED, seed)
-
-    async def _create_or_resume(
-        self,
-        settings: ClusterSettings,
-        asked: Collection[str],
-        seed: InitialState | None = None,
-        may_create: bool = True,
-    ) -> MemberActors:
-        return await self._brought_up(
-            settings,
-            lambda hosts: create_or_resume(self._name, settings, hosts, asked, seed, may_create),
-        )
+            start = partial(create_or_resume, self._name, settings, seed=seed)
+            return await self._brought_up(settings, start)
 
     async def _founded(self, cluster_spec: ClusterSpec, seed: InitialState) -> MemberActors:
         """New members with this identity; raises ClusterExists if a cluster runs."""
@@ -129,9 +122,8 @@ class MemberManager:
                 raise ClusterExists(
                     f"another program has started cluster {self._name!r} in the meantime"
                 )
-            return await self._brought_up(
-                cluster_spec.settings, lambda hosts: create_cluster(cluster_spec, hosts, seed)
-            )
+            start = partial(create_cluster, cluster_spec, seed=seed)
+            return await self._brought_up(cluster_spec.settings, start)
 
     async def _brought_up(
         self,
