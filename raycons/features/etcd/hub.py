@@ -12,12 +12,14 @@ Rules of this file
 - A revision is sent whole, and `after` never falls: nothing is skipped, and nothing is repeated.
 """
 
+from __future__ import annotations
+
 import asyncio
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from operator import attrgetter
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from raycons.features.etcd.calls import GatewayTasks
 from raycons.features.etcd.events import (
@@ -34,6 +36,9 @@ from raycons.features.etcd.range_index import KeyRange, RangeIndex, covering_ran
 from raycons.features.etcd.store import CompactedError, EtcdStore, new_watch_id
 from raycons.runtime.state_machines.kv.mvcc.history_details import Span, in_span
 
+if TYPE_CHECKING:
+    from raycons.features.etcd.watch import WatchStream
+
 RECENT_BYTES = 32 * 1024 * 1024
 _ASKING = 8  # lagging watchers that ask the leader at a time
 _LATE_TOGETHER = 2048  # changes that a lagging watcher looks at in one turn
@@ -44,36 +49,12 @@ _PROGRESS_RETRY_S = 0.5
 _REVISION = attrgetter("revision")
 
 
-class WatchSink(Protocol):
-    """The stream of one client, which may have many watchers."""
-
-    turn: asyncio.Lock  # of its watchers, to ask the leader
-
-    def has_room(self) -> bool:
-        """Whether to send more."""
-
-    async def wait_writable(self) -> None:
-        """Wait until it has room."""
-
-    def deliver(self, watcher: Watcher, delivery: WatchResponseBody) -> None:
-        """Send events."""
-
-    def caught_up(self) -> None:
-        """A lagging watcher has become current."""
-
-    def compacted(self, watcher: Watcher, revision: int) -> None:
-        """The watcher has ended, because changes up to this revision are gone."""
-
-    def failed(self, error: Exception) -> None:
-        """A watcher cannot go on."""
-
-
 class Watcher:
     """One watch; it gets the changes after the revision `after`."""
 
     __slots__ = ("after", "catching_up", "current", "outlet", "span", "style")
 
-    def __init__(self, outlet: WatchSink, span: Span, after: int, style: WatchOptions) -> None:
+    def __init__(self, outlet: WatchStream, span: Span, after: int, style: WatchOptions) -> None:
         self.outlet = outlet
         self.span = span
         self.after = after  # while it is current, the hub's revision counts if that is higher

@@ -22,7 +22,7 @@ _NO_PUT, _NO_DELETE = 0, 1
 
 
 class WatchStream:
-    """The watches of one call; a `WatchSink`."""
+    """The watches of one call, and the outlet of their watchers in the hub."""
 
     def __init__(
         self,
@@ -32,7 +32,7 @@ class WatchStream:
         identity: GatewayIdentity,
         progress_s: float,
     ) -> None:
-        self.turn = asyncio.Lock()
+        self.turn = asyncio.Lock()  # of its watchers, to ask the leader
         self._call = call
         self._store = store
         self._hub = hub
@@ -182,6 +182,7 @@ class WatchStream:
             self._progress_due.set()
 
     def compacted(self, watcher: Watcher, revision: int) -> None:
+        """End the watcher, because changes up to this revision are gone."""
         id, _ = self._ids[watcher]
         self._remove(watcher)
         self._send(0, watch_id=id, canceled=True, compact_revision=revision + 1)

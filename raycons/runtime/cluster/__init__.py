@@ -23,7 +23,6 @@ hosts            Ray's hosts, and the stores on them
 eligibility      which hosts may hold replicas
 host_count       waits for enough hosts
 markers          the files that record where a cluster's data is
-own_home         refuses a start that would ignore the program's own data root
 store_holders    the process that has a store open
 ray_connection/  connects this process to Ray
 deadline         deadlines for calls that ask Ray

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from raycons.config import ADAPTIVE_WINDOW, SMALL_WINDOW
 from raycons.errors import (
     ClusterError,
+    ClusterExists,
     ClusterHeld,
     ClusterNotFound,
     MembersMissing,
@@ -40,6 +41,7 @@ from raycons.runtime.cluster.hosts import (
 from raycons.runtime.cluster.joining import Connection, not_found_error
 from raycons.runtime.cluster.listing import local_cluster
 from raycons.runtime.cluster.lost_quorum import check_stop_keeps_data, lost_by_stop_note
+from raycons.runtime.cluster.markers import read_marker
 from raycons.runtime.cluster.member_actors import (
     CALLS,
     PAUSE_S,
@@ -50,7 +52,6 @@ from raycons.runtime.cluster.member_actors import (
     kill_members,
 )
 from raycons.runtime.cluster.naming import check_name, running_clusters
-from raycons.runtime.cluster.own_home import check_own_home
 from raycons.runtime.cluster.ray_connection.connecting import (
     actor_result,
     join_ray,
@@ -69,7 +70,7 @@ from raycons.runtime.member.ray_support.lookup import (
 from raycons.runtime.member.ray_support.naming import supervisor_name
 from raycons.runtime.member.ray_support.rediscovery import REPLY_TIMEOUT_S
 from raycons.runtime.member.ray_support.releases import check_release
-from raycons.runtime.store.host import expanded
+from raycons.runtime.store.host import default_root, expanded
 
 log = logging.getLogger(__name__)
 
@@ -125,7 +126,7 @@ async def start(
             await wait_for_machines(name, settings, machines, timeout_s)
             supervisor = await _supported_supervisor(name, supervisor_class)
             if prepare is None:  # an archive brings the data to any home
-                await check_own_home(name, settings, supervisor)
+                await _check_own_home(name, settings, supervisor)
             cluster_spec = await _start(supervisor, settings, deadline, asked)
             await configure(supervisor, deadline - clock())
             if settings.path is None and settings.storage == "disk":
@@ -253,6 +254,47 @@ async def _emit_warnings(supervisor: Any, client: AsyncClient) -> None:
         for note in await asyncio.wait_for(supervisor.notes.remote(), NOTES_S):
             if note != NO_PERSISTENCE_WARNING or not client.has_archive:  # that outlives Ray
                 warnings.warn(note, stacklevel=3)
+
+
+async def _check_own_home(name: str, settings: ClusterSettings, supervisor: Any) -> None:
+    """Raise ClusterExists if this process's data root has the cluster, and Ray's hosts don't.
+
+    Members keep their data in the RAYCONS_HOME of Ray's nodes. If Ray was already running, that can
+    be another one than the program's, in which it has used the cluster before. The hosts may have
+    another cluster of the name, unless the program has chosen its root.
+    """
+    if settings.path is not None or settings.storage != "disk":
+        return
+    has_folder = await asyncio.to_thread(os.path.isdir, default_root() / name)
+    if not has_folder or await _has_same_home(supervisor):
+        return
+    own = await asyncio.to_thread(local_cluster, name)
+    if own is None:
+        return
+    hosts, marker = await inspect_hosts(name, settings), read_marker(name)
+    if any(host.silent for host in hosts):  # the supervisor then creates nothing
+        return
+    theirs = {each.uuid for host in hosts for each in (host.marker, *host.stores) if each}
+    is_chosen = bool(os.environ.get("RAYCONS_HOME"))
+    if not theirs or (is_chosen and marker is not None and marker.uuid not in theirs):
+        roots = ", ".join(sorted({host.root for host in hosts}))
+        raise ClusterExists(
+            f"cluster {name!r} has its data in {own.root}, but the Ray that is already running "
+            f"keeps its data in {roots}: start Ray with RAYCONS_HOME={default_root()}, or use "
+            "another name; nothing was changed"
+        )
+
+
+async def _has_same_home(supervisor: Any) -> bool:
+    """The usual case, which is much faster to check than the hosts."""
+    import ray
+
+    def home(_: object) -> str:  # defined in a function, so that Ray pickles it as a whole
+        return os.environ.get("RAYCONS_HOME") or os.path.expanduser("~")
+
+    with contextlib.suppress(ray.exceptions.RayError):
+        return bool(await supervisor.__ray_call__.remote(home) == home(None))
+    return False
 
 
 async def _warn_of_other_root(name: str, supervisor: Any) -> None:

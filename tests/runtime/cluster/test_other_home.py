@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from raycons.errors import ClusterExists
-from raycons.runtime.cluster import own_home
+from raycons.runtime.cluster import lifecycle
 from raycons.runtime.cluster.hosts import HostReport
-from raycons.runtime.cluster.lifecycle import _warn_of_other_root
+from raycons.runtime.cluster.lifecycle import _check_own_home, _warn_of_other_root
 from raycons.runtime.cluster.markers import ClusterMarker, write_marker
 from raycons.runtime.cluster.settings import ClusterSettings
 
@@ -53,10 +53,10 @@ def test_a_start_is_refused_if_ray_lacks_the_cluster_in_the_own_home(
         return [HostReport(host="h", node="n", hostname="h", root="/theirs", marker=marker)]
 
     def check(name: str, path: str | None = None) -> None:
-        asyncio.run(own_home.check_own_home(name, ClusterSettings(path=path), Answering("/theirs")))
+        asyncio.run(_check_own_home(name, ClusterSettings(path=path), Answering("/theirs")))
 
     monkeypatch.setenv("RAYCONS_HOME", str(tmp_path))
-    monkeypatch.setattr(own_home, "inspect_hosts", inspect_hosts)
+    monkeypatch.setattr(lifecycle, "inspect_hosts", inspect_hosts)
     write_marker(ClusterMarker(name="prod", uuid="own"))
     check("new")
     check("prod", path="/chosen")

@@ -5,7 +5,6 @@ format         the names and contents of the objects
 claims         decides which run owns the archive
 chain          selects the snapshot and the segments that make up the state
 writer         writes the segments, snapshots and heartbeats of one run
-housekeeping   recognizes the entries of an idle cluster, which can be archived later
 reader         reads a chain
 status         reads an archive's status, without Ray
 retrying       retries a start's requests while the bucket is unavailable

@@ -17,8 +17,10 @@ import math
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, NamedTuple
 
+import msgspec
+
 from raycons.config import KIB, MIB
-from raycons.consensus.contract import Entry
+from raycons.consensus.contract import Entry, EntryKind
 from raycons.consensus.quorum import Index
 from raycons.errors import ArchiveError, RayconsError, Unavailable
 from raycons.features.archive.core import format
@@ -35,8 +37,14 @@ from raycons.features.archive.core.format import (
     Snapshot,
     Summary,
 )
-from raycons.features.archive.core.housekeeping import is_housekeeping
 from raycons.runtime.member.protocol import ArchiveReport, ArchiveState, LogTail
+from raycons.runtime.member.serving.applier import command_of
+from raycons.runtime.state_machines.kv.coordination import RenewLeases
+from raycons.runtime.state_machines.sessions.commands import (
+    Execute,
+    InternalCommand,
+    SessionCommand,
+)
 
 SEGMENT_S = 1.0  # between two segments, unless a caller of `sync` waits
 URGENT_S = 0.02  # between two segments while one does
@@ -44,6 +52,9 @@ HOUSEKEEPING_S = 10.0  # between two segments of an idle cluster
 RETRY_S = 1.0
 SLOW_S = 5.0  # a longer lag is reported, even if no request has failed
 UNANSWERED_S = 3.0  # a bucket that is silent for this time is the cause of such a lag
+
+_decode_command = msgspec.msgpack.Decoder(SessionCommand).decode
+_decode_renewals = msgspec.msgpack.Decoder(tuple[RenewLeases, ...]).decode
 
 
 class Sizes(NamedTuple):
@@ -62,6 +73,24 @@ def continues(tail: LogTail, last: Position) -> bool:
     if last.time_us is None:
         return term <= last.term  # that is the state's term, which exceeds a void entry's
     return (term, time_us) == (last.term, last.time_us)
+
+
+def _is_housekeeping(entry: Entry) -> bool:
+    """Whether an entry changes nothing but members, sessions, and the time left of leases.
+
+    An idle cluster writes these, and the archive need not hurry for them. Sessions end with their
+    cluster, and leases with the programs that hold them. So nobody misses the latest renewal of
+    either after the loss of all disks.
+    """
+    if entry.kind != EntryKind.COMMAND:
+        return True
+    try:
+        command = _decode_command(command_of(entry).data)
+        if isinstance(command, Execute | InternalCommand):
+            _decode_renewals(command.body)
+    except msgspec.DecodeError, RecursionError:
+        return False
+    return True
 
 
 class Writer:
@@ -212,7 +241,7 @@ class Writer:
         entries, is_all = await self._next_entries()
         is_urgent = self._is_closing or self._source.wanted > self.archived.index or not is_all
         is_due = began - self._written_at >= HOUSEKEEPING_S
-        if entries and (is_urgent or is_due or not all(map(is_housekeeping, entries))):
+        if entries and (is_urgent or is_due or not all(map(_is_housekeeping, entries))):
             await self._write_segment(entries)
         if is_all and not self._is_doubtful:
             self.complete_at = max(self.complete_at, began)
