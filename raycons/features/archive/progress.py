@@ -34,7 +34,6 @@ class ProgressDisplay:
             self._bar.stop()
 
     def show(self, progress: Progress) -> None:
-        """Show the present step."""
         is_new, self._doing = progress.doing != self._doing, progress.doing
         if is_new:
             waits_for(self._cluster, "" if progress.doing else ARCHIVE)

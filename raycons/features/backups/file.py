@@ -70,7 +70,6 @@ class BackupWriter:
         self._write(MAGIC)
 
     def begin(self, header: BackupHeader) -> None:
-        """Write the header."""
         self._frame(msgspec.msgpack.encode(header))
 
     def add(self, piece: bytes) -> None:
@@ -149,11 +148,9 @@ class BackupReader:
 
     @property
     def size_bytes(self) -> int:
-        """The size of the file."""
         return os.fstat(self._in.fileno()).st_size
 
     def close(self) -> None:
-        """Close the file."""
         self._in.close()
 
     def _check_magic(self) -> None:

@@ -90,7 +90,6 @@ class Gateway:
 
     @property
     def port(self) -> int:
-        """The port on which it listens."""
         return self._identity.port
 
     async def open(self) -> None:

@@ -24,7 +24,6 @@ class RangeIndex[T]:
         self._others: dict[Span, None] = {}  # ranges that are no prefixes
 
     def add(self, span: Span, thing: T) -> None:
-        """Add a thing."""
         if span not in self.under:
             self.under[span] = {}
             key, end = span
@@ -36,7 +35,6 @@ class RangeIndex[T]:
         self.under[span][thing] = None
 
     def remove(self, span: Span, thing: T) -> None:
-        """Remove a thing that was added."""
         del self.under[span][thing]
         if not self.under[span]:
             del self.under[span]

@@ -79,7 +79,6 @@ class EtcdStore:
         self._left_out: dict[tuple[bytes, bytes | None, int], int] = {}
 
     async def submit(self, operation: AnyOperation, timeout_s: float | None = None) -> Any:
-        """The result of an operation."""
         return _raise_if_failed(await self._outcome(self.client.begin(operation, timeout_s)))
 
     async def revision(self, timeout_s: float | None = None) -> int:

@@ -248,7 +248,6 @@ class ClusterLocator:
         self._is_private = started_ray_here() or in_private_ray()  # nobody starts that Ray again
 
     def transport(self, handler: ClientHandler) -> DeferredClientTransport:
-        """The client's transport."""
         self._transport = DeferredClientTransport(handler, self._make)
         return self._transport
 

@@ -113,7 +113,6 @@ class MemberActors:
         self.add(await find_members(self.cluster_spec.name, self.cluster_spec.uuid, unknown))
 
     def add(self, found: Mapping[PeerId, FoundMember]) -> None:
-        """Add these actors."""
         self.forget_old_ray()
         self._joined = ray_connection_id()
         self._handles.update((id, each.handle) for id, each in found.items())

@@ -51,7 +51,6 @@ class Recording:
         return f"{self.actor}-{self._process}-{self._count}"
 
     def write(self, kind: Kind, text: str = "", message: str = "", peer: str = "") -> None:
-        """Record an event with the current time."""
         if self._file < 0 or self._left_bytes <= 0:
             return
         line = self._line(kind, text, message, peer)

@@ -27,7 +27,6 @@ class Chain(NamedTuple):
 
     @property
     def snapshot_bytes(self) -> int:
-        """The size of the snapshot."""
         return sum(each.size_bytes for each in (self.snapshot, *self.parts))
 
 

@@ -102,7 +102,6 @@ class ArchiverProcess:
 
     @property
     def progress(self) -> Progress:
-        """What the present start does."""
         if self._bucket is not None and self._bucket.blocked_reason:
             return Progress(f"waits, because {self._bucket.blocked_reason}")
         return self._hosts.progress if self._hosts is not None else Progress()

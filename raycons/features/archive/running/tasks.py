@@ -38,7 +38,6 @@ class Tasks:
         task.add_done_callback(self._ended)
 
     def cancel(self) -> None:
-        """End all of them."""
         for task in self._tasks:
             task.cancel()
 

@@ -74,7 +74,6 @@ class GatewayService(Service):
         self._idle_with: list[PeerId] | None = None  # no gateways: these members need no check
 
     def learn(self, actors: MemberActors, statuses: Statuses) -> None:
-        """Take note of what members have said."""
         if actors is not self._members:
             self._load_config(actors)
         self._order = max(

@@ -75,7 +75,6 @@ class Connections:
                 self._shedding = False
 
     def check_timeouts(self, now: float) -> None:
-        """Enforce the limits on time."""
         for connection in list(self.open):
             connection.check_timeouts(now)
         self._spared_bytes = 0
@@ -213,7 +212,6 @@ class Connection(asyncio.Protocol):
             self._abort()
 
     def check_timeouts(self, now: float) -> None:
-        """Enforce the limits on time."""
         if self._half_closed:
             sending = self._transport.get_write_buffer_size()
             if now - self._since > (self._connections.limits.request_s if sending else _LINGER_S):

@@ -75,7 +75,6 @@ class SupervisorLoop(MemberManager):
         self._task = start_task(self._supervise(), f"supervise {name}")
 
     def service[S: Service](self, kind: type[S]) -> S:
-        """The service of this class."""
         return cast(S, self._services[kind])
 
     def _serving_actors(self) -> MemberActors | None:
