@@ -187,7 +187,6 @@ def _bar(span: RoleSpan, style: str, y: int, scale: TimeScale, kinds: Collection
 def _fitting_label(
     span: RoleSpan, begin: float, end: float, y: int, kinds: Collection[str]
 ) -> Iterator[str]:
-    """The longest label that fits."""
     for kind in kinds:
         room = (end - begin) * WIDTHS[kind] - 8
         choices = (span.words, describe_term(span.term) if span.term else "", span.term)

@@ -171,7 +171,6 @@ class LeaderState:
     def append(
         self, kind: EntryKind, data: bytes, now: float, machine: int = 0, version: int = 1
     ) -> EntryId:
-        """Add an entry to the log."""
         raise NotImplementedError
 
     def beat(self, now: float) -> None:

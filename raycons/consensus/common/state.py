@@ -105,7 +105,6 @@ class ReplicaState:
         raise NotImplementedError
 
     def become_pre_candidate(self, now: float, reason: str) -> None:
-        """Ask for pre-votes."""
         raise NotImplementedError
 
     def become_candidate(self, now: float, release: bool) -> None:
@@ -117,7 +116,6 @@ class ReplicaState:
         raise NotImplementedError
 
     def become_leader(self, now: float) -> None:
-        """Start to lead."""
         raise NotImplementedError
 
     # --- what only a leader does or knows; see the contract ---------------------------------------

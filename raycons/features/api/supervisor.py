@@ -65,7 +65,6 @@ class Supervisor:
         return await self._supervising.add_member(timeout_s)
 
     async def remove_member(self, id: PeerId, timeout_s: float) -> None:
-        """Remove a replica."""
         await self._supervising.remove_member(id, timeout_s)
 
     async def notes(self) -> tuple[str, ...]:
@@ -81,5 +80,4 @@ class Supervisor:
         return str(default_root())
 
     async def halt(self) -> None:
-        """Stop supervising."""
         await self._supervising.halt()

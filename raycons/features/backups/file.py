@@ -73,7 +73,6 @@ class BackupWriter:
         self._frame(msgspec.msgpack.encode(header))
 
     def add(self, piece: bytes) -> None:
-        """Write a piece of the state."""
         self._frame(zlib.compress(piece, 1))
 
     def finish(self) -> int:
@@ -127,7 +126,6 @@ class BackupReader:
             raise self._corrupt_error()
 
     def count(self) -> int:
-        """The number of pieces."""
         number = 0
         self._in.seek(self._first_piece)
         while length := self._length():
@@ -136,7 +134,6 @@ class BackupReader:
         return number
 
     def chunks(self) -> Iterator[bytes]:
-        """The pieces of the state."""
         self._in.seek(self._first_piece)
         while frame := self._frame():
             yield zlib.decompress(frame)

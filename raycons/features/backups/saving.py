@@ -139,7 +139,6 @@ class BackupProgress:
         await in_calling_thread(self._progress, self._bytes, total_bytes)
 
     def close(self) -> None:
-        """Stop counting."""
         self._counting.cancel()
 
 

@@ -66,7 +66,6 @@ class StateCodec:
         return data if type(value) in FIXED else self.dumps(value)
 
     def loads(self, data: bytes) -> Any:
-        """The value of these bytes."""
         outer, _current.codec = _current.codec, self
         try:
             return loads(data)

@@ -66,7 +66,6 @@ class MapCache:
         self._whole: set[bytes] = set()  # maps of which all entries are known
 
     def add_map(self, name: str) -> None:
-        """Add a new, empty map."""
         self._whole.add(name.encode())
 
     def get(self, stored_key: bytes) -> Any:
@@ -310,7 +309,6 @@ _pickling = threading.local()
 
 
 def _stored(name: str, length: int) -> Map[Any, Any]:
-    """Create a Map from its stored form."""
     if is_pickling_state():
         restored.add(name)
     made: Map[Any, Any] = Map.__new__(Map)

@@ -107,7 +107,6 @@ class OperationBuilder[V]:
         return self.key(key)
 
     def value(self, value: V) -> bytes:
-        """The value's bytes, from the codec."""
         return encode_within(self.codec, value, self.settings.max_value_bytes)
 
     def comparable(self, value: V) -> bytes:
@@ -249,10 +248,8 @@ class OperationBuilder[V]:
     # --- results ----------------------------------------------------------------------------------
 
     def entry(self, pair: commands.KeyValue) -> Entry[V]:
-        """A stored pair with its value decoded."""
         value = None if pair.value is None else decode_value(self.codec, pair.key, pair.value)
         return Entry(pair.key, value, pair.create_revision, pair.mod_revision, pair.version)
 
     def decode_all(self, pairs: Iterable[commands.KeyValue]) -> tuple[Entry[V], ...]:
-        """Stored pairs with their values decoded."""
         return tuple(map(self.entry, pairs))

@@ -23,7 +23,6 @@ class RangePager:
 
     @property
     def query(self) -> Range | None:
-        """The next query."""
         if self._rest is None or not self.skips_internal:
             return self._rest
         key, end = self._spans()[-1 if self._rest.descending else 0]

@@ -62,7 +62,6 @@ class WatchFeed:
 
     @property
     def next_request(self) -> GetChanges:
-        """The next question for the leader."""
         return GetChanges(self._key, self._end, self._told_up_to, True, self._up_to, self._place)
 
     def add_reply(self, answer: ChangesDone | ChangesPart) -> None:

@@ -31,7 +31,6 @@ class Caller:
 
     @property
     def has_ended(self) -> bool:
-        """Whether its thread or task has."""
         runner = self.runner()
         if isinstance(runner, threading.Thread):
             return not runner.is_alive()
@@ -109,7 +108,6 @@ class ClaimsByCaller:
         return self.own() or (held[0] if held else self._last_lost)
 
     def is_own_lost(self) -> bool:
-        """Whether the present caller has lost its claim."""
         return bool(self._lost) and (own := self.own()) is not None and own not in self.held
 
     def acquired(self, holder: ClaimHandle) -> None:

@@ -98,7 +98,6 @@ class QueueOperationBuilder[V]:
         return EnqueueOptions(whole, after_us, expires_us, self.keep_us if kept else 0)
 
     def put(self, value: V, key: str | None, terms: EnqueueOptions) -> Enqueue:
-        """The operation that puts one item."""
         keys = () if key is None else (key_bytes(key),)
         return Enqueue(self.label, (self.encode_value(value),), keys, terms)
 

@@ -120,7 +120,6 @@ class PermitPool:
 
     @property
     def calls(self) -> int:
-        """The number of calls that wait."""
         return len(self._waiting)
 
     @property

@@ -145,7 +145,6 @@ class TransactionRecords:
         return _outcome(found) if isinstance(found, Entry) else Outcome.ABORT
 
     async def decisions(self, ids: Iterable[TransactionId]) -> dict[TransactionId, Outcome]:
-        """The decisions that exist."""
         found = [await self.kv.get_entry(DECIDED + id.encode()) for id in ids]
         return {_last(entry): _outcome(entry) for entry in found if entry is not None}
 
@@ -241,7 +240,6 @@ class TransactionRecords:
         return {id for id in recorded if await self.kv.get(KNOWN + id.encode()) is None}
 
     async def coordinators(self) -> dict[CoordinatorId, LeaseOwner]:
-        """The living coordinators."""
         found = await self.kv.range(prefix=COORDINATORS)
         return {
             _last(each): msgspec.msgpack.decode(each.value or b"", type=LeaseOwner)

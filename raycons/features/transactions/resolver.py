@@ -72,7 +72,6 @@ class RecoveryRounds:
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def list_open(self) -> Survey:
-        """What is open now."""
         records = self.records
         open, aborted = await records.open(), await records.aborted()
         databases = await records.databases()

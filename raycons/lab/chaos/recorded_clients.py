@@ -126,7 +126,6 @@ class RecordedClients:
 
     @property
     def keys(self) -> tuple[str, ...]:
-        """All keys that were used."""
         return tuple(self._latest)
 
     async def final_reads(self, kv: Any) -> None:

@@ -24,7 +24,6 @@ class MembershipChange:
         self._deadline = backend.now + timeout_s
 
     def reserve(self, id: ReplicaId) -> None:
-        """Reserve the id of a new member."""
 
         def request(current: Configuration) -> Action:
             membership.grown(current, id)

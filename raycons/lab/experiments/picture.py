@@ -90,7 +90,6 @@ class Picture(NamedTuple):
 
     @property
     def svg(self) -> str:
-        """The picture as plain SVG."""
         return _Drawing(self, "wide").render()
 
     def html(self) -> str:
@@ -361,7 +360,6 @@ def latency_label(latency_ms: float) -> str:
 def _grid_lines(
     axis: Scale, base: int, label: Callable[[float], str] = format_short
 ) -> Iterator[str]:
-    """The grid lines and their labels, upward from `base`."""
     levels = ticks(axis)
     if axis.is_log and axis.at(2 * axis.least) < TICK_SPACING:
         levels = [level for level in levels if f"{level:e}".startswith("1")]

@@ -83,7 +83,6 @@ class Record(_Header):
     lost = ()  # not stored, because no member of a record can restart
 
     def faults(self) -> list[InjectedFault]:
-        """The steps, with their changes."""
         changes = self.changes or [parse_change(text) for _, _, text in self.steps]
         return [InjectedFault(*step, it) for step, it in zip(self.steps, changes, strict=True)]
 

@@ -75,7 +75,6 @@ class LoadedSuite(NamedTuple):
 
     @property
     def claims(self) -> tuple[CheckResult, ...]:
-        """The properties that the run checked."""
         return () if self.suite is None else self.suite.claims
 
     @property

@@ -150,7 +150,6 @@ class SurvivingReplica:
         self._alarm = NEVER
 
     def receive(self, delivery: tuple[ReplicaId, Any]) -> None:
-        """A message arrived from a replica."""
         self._replica.receive(*delivery, self._world.now)
         self._drain_effects()
 

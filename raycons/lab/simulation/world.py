@@ -93,11 +93,9 @@ class World:
 
     @property
     def scheduled(self) -> int:
-        """The number of scheduled calls."""
         return len(self._heap)
 
     def scheduled_arguments(self, action: Action) -> list[Any]:
-        """The arguments of all scheduled calls of `action`."""
         return [argument for _, _, each, argument in self._heap if each == action]
 
     def run(self, until: float, finished: Callable[[], bool] | None = None) -> None:

@@ -43,7 +43,6 @@ class Links(NamedTuple):
         return link in self.loss and random.random() < self.loss[link]
 
     def draw_delay_s(self, link: Link, random: Random) -> float:
-        """The delay of the next message."""
         return self.delays_s.get(link, 0.0) + (self.jitter_s and random.uniform(0, self.jitter_s))
 
     def for_clients(self) -> Links:

@@ -133,7 +133,6 @@ class MemberActors:
         return await _member_info(handle, self._failure(id, "did not start"))
 
     async def create_store(self, id: PeerId) -> MemberInfo:
-        """Let a vacant member create its store."""
         return await self._call_once(
             id,
             lambda member: member.make.remote(),

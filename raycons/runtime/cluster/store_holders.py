@@ -182,7 +182,6 @@ def _own_cluster() -> str | None:
 
 
 def _raylet_options(pid: int) -> dict[str, str]:
-    """The command-line options of a raylet."""
     pairs = (argument.split("=", 1) for argument in processes.arguments(pid) if "=" in argument)
     return {name.lstrip("-"): value for name, value in pairs}
 

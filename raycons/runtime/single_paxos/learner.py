@@ -22,7 +22,6 @@ class LearnerProcess:
         self._known = asyncio.Event()
 
     async def hear(self, envelope: Envelope) -> None:
-        """Receive an acceptance."""
         what = self._post.unwrap(envelope, acceptor_name(envelope.sender))
         for effect in self._role.receive(envelope.sender, what):
             if isinstance(effect, Chosen):

@@ -49,7 +49,6 @@ class Batch:
         self.freed: tuple[DeletionHint, ...] = ()
 
     def put(self, space: Space, key: bytes, value: bytes) -> None:
-        """Set `key` to `value`."""
         self.operations.append((PUT, space, key, value))
 
     def delete(self, space: Space, key: bytes) -> None:

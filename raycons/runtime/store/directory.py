@@ -209,7 +209,6 @@ class MemberDirectory:
 
     @property
     def database_path(self) -> Path:
-        """The path of the RocksDB."""
         return self.path / DATABASE
 
     def open_store(self) -> RocksStore:

@@ -49,7 +49,6 @@ class GarbageTracker:
         self._start = self._end = b""  # what was deleted lies between them
 
     def add(self, key: bytes) -> None:
-        """A key was deleted."""
         if not self._keys or key < self._start:
             self._start = key
         if key > self._end:

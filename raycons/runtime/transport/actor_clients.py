@@ -340,6 +340,5 @@ class WithActorClients:
         return self.clients.buffered_bytes(client) + self._transport.buffered_bytes(client)
 
     async def close(self) -> None:
-        """Close both transports."""
         self.clients.close()
         await self._transport.close()

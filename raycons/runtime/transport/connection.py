@@ -123,7 +123,6 @@ class Connection(asyncio.Protocol):
     # --- receiving --------------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        """Bytes of the greeting, or of frames."""
         if self.ended_by_us:
             return
         try:

@@ -109,7 +109,6 @@ class Handshake:
         return bytes(self._received)
 
     def data_to_send(self) -> bytes:
-        """The bytes to send now."""
         outgoing = bytes(self._outgoing)
         self._outgoing.clear()
         return outgoing

@@ -77,7 +77,6 @@ class PeerLink:
         return live
 
     def stop_watching(self) -> None:
-        """Release the liveness watch."""
         if self.liveness_watch is not None:
             self.liveness_watch.release()
             self.liveness_watch = None

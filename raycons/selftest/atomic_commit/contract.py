@@ -71,7 +71,6 @@ class Role(msgspec.Struct, frozen=True):
     stage: TransactionState = TransactionState.WORKING
 
     def receive(self, source: ActorName, message: Message) -> Step | None:
-        """A message has arrived."""
         raise NotImplementedError
 
     def on_timeout(self, unreachable: frozenset[ActorName]) -> Step | None:

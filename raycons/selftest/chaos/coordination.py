@@ -61,7 +61,6 @@ class LockWorkload:
 
     @property
     def keys(self) -> tuple[str, ...]:
-        """All keys that were written."""
         return f"{self._prefix}a", f"{self._prefix}b"
 
     # --- clients ----------------------------------------------------------------------------------

@@ -68,7 +68,6 @@ class _Search[State]:
                     waiting.append((after, key_after, self._depth + 1))
 
     def steps_to(self, key: Hashable) -> list[str]:
-        """The steps that led to a state."""
         told = []
         while (step := self._before[key]) is not None:
             key, what = step
@@ -159,7 +158,6 @@ class Interner[T: Hashable]:
         self._known: dict[T, int] = {}
 
     def intern(self, value: T) -> int:
-        """The number of a value."""
         number = self._known.get(value)
         if number is None:
             number = self._known[value] = len(self.values)

@@ -277,5 +277,4 @@ class RayHosts:
 
 
 def _is_serving(said: Status) -> bool:
-    """Whether a member serves clients."""
     return said["state"] == "serving" and has_state(said)

@@ -148,7 +148,6 @@ class GatewayProcess:
 
 
 def _read_files(settings: EtcdSettings) -> dict[str, bytes]:
-    """Those of the files that can be read."""
     contents = {}
     for name in FILES:
         with contextlib.suppress(OSError, ValueError):

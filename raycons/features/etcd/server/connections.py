@@ -58,7 +58,6 @@ class Connections:
         return True
 
     def remove(self, connection: Connection) -> None:
-        """Forget a connection that has ended."""
         self.open.pop(connection, None)
         self.strangers.pop(connection, None)
         if not self.open:

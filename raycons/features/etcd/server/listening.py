@@ -35,7 +35,6 @@ class Server:
 
     @property
     def connections(self) -> int:
-        """The number of open connections."""
         return len(self._connections.open)
 
     async def close(self) -> None:

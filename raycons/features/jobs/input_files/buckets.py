@@ -52,7 +52,6 @@ class Reader:
         self._file = file
 
     def read(self, offset: int, size: int) -> bytes:
-        """At most `size` bytes."""
         path = self._file.path
         bucket, key = _split(path)
         with _store(bucket, path) as store:

@@ -96,7 +96,6 @@ class Reader:
             raise
 
     def read(self, offset: int, size: int) -> bytes:
-        """At most `size` bytes."""
         path, descriptor = self._file.path, self._opened.fileno()
         with _errors(path):
             data = os.pread(descriptor, size, offset)

@@ -50,7 +50,6 @@ class Waiter:
         await self.begin()
 
     def interrupted(self) -> None:
-        """A wait was interrupted, or cancelled."""
         exit_notice.set_interrupted(self._id, is_interrupted=True)
         self._delete_key()
 

@@ -51,7 +51,6 @@ class S3Server(NamedTuple):
         return with_variables(hidden | self.environment)
 
     def new_url(self) -> str:
-        """An address for a new archive."""
         return f"s3://{BUCKET}/{secrets.token_hex(4)}"
 
 

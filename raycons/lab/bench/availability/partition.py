@@ -117,7 +117,6 @@ class _AcknowledgedWrites:
         self._times: list[float] = []
 
     def add(self, revision: int, now: float) -> None:
-        """A write was acknowledged."""
         place = bisect_right(self._revisions, revision)
         self._revisions.insert(place, revision)
         self._times.insert(place, now)

@@ -32,7 +32,6 @@ class Vectors(NamedTuple):
     row_s: float = 0.0
 
     def build(self, journal: str) -> Callable[..., Any]:
-        """The class."""
         row_s = self.row_s
 
         class Embedder:
@@ -81,7 +80,6 @@ class Lengths(NamedTuple):
     is_edited: bool = False
 
     def build(self, journal: str) -> Callable[..., Any]:
-        """The function."""
         fault, row_s = self.fault, self.row_s
 
         def lengths(batch: Columns) -> Columns:
@@ -111,7 +109,6 @@ class Sleeps(NamedTuple):
     min_rows: int = 1
 
     def build(self, _journal: str) -> Callable[..., Any]:
-        """The class."""
         row_s, min_rows = self
 
         class Sleeper:
@@ -134,7 +131,6 @@ class Requests(NamedTuple):
     at_once: int
 
     def build(self, _journal: str) -> Callable[..., Any]:
-        """The class."""
         at_once = self.at_once
 
         class Client:

@@ -80,7 +80,6 @@ class Program:
         self.worker_peak_bytes = 0  # of the largest process that runs tasks or an actor
 
     def run(self, place: Place, run: Run) -> Outcome:
-        """Run a job to its end."""
         self._child.ask((place, run))
         while (outcome := self._poll()) is None:
             pass

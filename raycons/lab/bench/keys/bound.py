@@ -222,7 +222,6 @@ class Writer:
         self._number = 0
 
     async def connect(self, port: int) -> None:
-        """Connect to the leader at `port`."""
         self._loop = asyncio.get_running_loop()
         self._leader = await _dial(port, self._on_reply)
 

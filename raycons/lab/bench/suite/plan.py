@@ -43,7 +43,6 @@ class PlannedCase(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def round_s(self) -> float:
-        """The approximate duration of a round."""
         raise NotImplementedError
 
     @property

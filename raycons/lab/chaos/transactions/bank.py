@@ -74,7 +74,6 @@ class BankWorkload:
             each.kill()
 
     def start_ray(self) -> None:
-        """Start Ray and the cluster."""
         self._keeper.start_with_ray("leader")
 
     def run_round(self, planned: Round) -> list[str]:

@@ -57,7 +57,6 @@ class Transcript:
         self._prints += [f"prints: {line}" for line in lines[-MAX_PRINTED_LINES:]]
 
     def add(self, title: str, member: str = "") -> steps.Frame:
-        """Add a numbered step."""
         frame = self.cluster.end_frame(title, member)
         frame.notes, self._prints = self._prints, []
         self._lines += [f"{self.count:>3}. {title}", *(INDENT + note for note in frame.notes)]

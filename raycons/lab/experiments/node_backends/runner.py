@@ -159,7 +159,6 @@ class NodeRunner:
             self._release(effects)
 
     def fail(self, error: NodeError) -> None:
-        """Stop the node."""
         if not self._has_failed:
             self._has_failed, self.led_term = True, 0
             self._ports.failed(error)

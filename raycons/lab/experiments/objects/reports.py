@@ -47,7 +47,6 @@ class ObjectReports:
         self.copies: list[CopyState] = []
 
     def add(self, other: ObjectReports) -> None:
-        """Include a later report."""
         self.applied |= other.applied
         self.copies += other.copies
 

@@ -270,7 +270,6 @@ class Network:
         endpoint.on_message(link[0], message)
 
     def in_flight(self) -> list[tuple[Link, Any]]:
-        """All messages in flight."""
         flying = [
             (link, message) for link, _, message in self._world.scheduled_arguments(self._deliver)
         ]

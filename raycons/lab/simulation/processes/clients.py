@@ -421,7 +421,6 @@ class KvClient(WorkloadClient):
         return write
 
     def draw(self) -> Operation:
-        """Draw the next operation."""
         if self._key_expiry is not None and self._drawn_ttl.random() < TTL_SHARE:
             return Put(b"t%d" % self._drawn_ttl.randrange(TTL_KEYS), self._next_token())
         if self._drawn_habits.random() < self.scenario.rising_share:

@@ -161,7 +161,6 @@ class LeaseKeeper:
         return lease.ended
 
     def mark_lost(self, lease: ClientLease, reason: str) -> None:
-        """Treat the lease as ended."""
         if not lease.ended:
             self._forget(lease)
             self._ports.submit(RevokeLease(lease.id), lease.ttl_s, _ignore)

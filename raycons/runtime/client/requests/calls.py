@@ -147,7 +147,6 @@ class OperationQueue:
         return len(self.members) - self._withdrawn
 
     def cancelled(self) -> None:
-        """One of the members was cancelled."""
         self._withdrawn += 1
         if 2 * self._withdrawn > len(self.members):
             self.members = self.take()

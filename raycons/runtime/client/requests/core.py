@@ -289,7 +289,6 @@ class ClientCore:
             self._give_up(pending, error)
 
     def connected(self, member: PeerId, now: float) -> None:
-        """A connection to `member` is open."""
         self._now = now
         self._fast.close()
         self.absence = ""

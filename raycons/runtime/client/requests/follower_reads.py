@@ -279,7 +279,6 @@ class ReadRouter:
         self._slow_until = now + LAST_AVOIDANCE_S
 
     def answered(self, member: PeerId, revision: int) -> None:
-        """`member` answered a read from a state with `revision`."""
         self._avoided.pop(member, None)
         self._included[member] = revision
 

@@ -107,7 +107,6 @@ class Outbox:
             self.spacing.sent_at.pop(call, None)
 
     def waiting_frames(self) -> list[CommandBatch]:
-        """The frames that wait for an attempt."""
         return [call for call in self._for_leader if isinstance(call, CommandBatch)]
 
     def take_all(self) -> list[PendingOperation]:

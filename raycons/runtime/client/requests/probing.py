@@ -120,7 +120,6 @@ class Prober:
             self._may_be_displaced = True
 
     def received(self, member: PeerId, message: StatusReply, now: float) -> None:
-        """`member` replied to a probe."""
         if message.request != self._request:
             return
         try:

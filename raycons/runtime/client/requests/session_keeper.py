@@ -21,7 +21,6 @@ class SessionKeeper:
 
     @property
     def is_opening(self) -> bool:
-        """Whether the client waits for its session."""
         return self.session is None and self._opening is not None
 
     def begin(self) -> OpenSessionCall | None:
@@ -33,7 +32,6 @@ class SessionKeeper:
         return self._opening
 
     def opened(self, opened: SessionOpened, now: float) -> None:
-        """The group opened the session."""
         self._opening = None
         self.session = Session(opened, now)
 

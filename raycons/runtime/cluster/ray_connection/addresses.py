@@ -147,7 +147,6 @@ def _check_address(address: str) -> str:
 
 
 def _not_a_head_message(answer: ProbeResult, host: str, port: int) -> str:
-    """The message for a port that answers, but not as a Ray head."""
     if answer is ProbeResult.WEB:
         return (
             "that is a web server, such as Ray's dashboard; connect to the head node instead: "

@@ -86,7 +86,6 @@ class ConfigurationManager:
 
     @property
     def epoch(self) -> Epoch:
-        """The epoch of the known configuration."""
         return self._storage.known.epoch
 
     @property

@@ -50,7 +50,6 @@ class Probes:
         return self._sync_s if now < self._replied_at + SYNC_MEMORY_S else 0.0
 
     def note_write(self, client: ClientId, key: bytes, now: float) -> None:
-        """`client` writes `key` through this member."""
         if now > self._writers_until:
             self._writers, self._writers_until = {}, now + SHARING_S
         if (last := self._writers.get(key, client)) != client:

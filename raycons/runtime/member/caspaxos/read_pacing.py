@@ -56,12 +56,10 @@ class ReadPacer(AnswerPacer[PendingRead]):
             self.resume_at = NEVER  # until `release`
 
     def reserve(self, size_bytes: int) -> None:
-        """A read has begun."""
         self._reserved_bytes += size_bytes
         self._turn_bytes += size_bytes
 
     def release(self, size_bytes: int) -> None:
-        """A read has ended."""
         self._reserved_bytes -= size_bytes
         if self.waiting:
             self.resume_at = 0.0

@@ -108,7 +108,6 @@ class RegisterService:
 
     @property
     def clients(self) -> int:
-        """The number of connected clients."""
         return len(self._clients)
 
     # --- connections ------------------------------------------------------------------------------

@@ -54,7 +54,6 @@ class Tombstones:
         self.due = self._look_at
 
     def __len__(self) -> int:
-        """The number of known tombstones."""
         return len(self._known)
 
     @property
@@ -63,7 +62,6 @@ class Tombstones:
         return max(self._min_after_s, self._collector.duration_s)
 
     def add(self, key: Key, now: float) -> None:
-        """Add a deleted key."""
         self._wait(key, now + self._after_s, 0)
 
     def _wait(self, key: Key, due: float, attempts: int) -> None:

@@ -74,13 +74,11 @@ class MetricCounters:
             self.commit_s.append(seconds)
 
     def synced(self, durations_s: list[float]) -> None:
-        """Add the durations of syncs."""
         self.syncs += len(durations_s)
         self._late_syncs_s.extend(durations_s)
         self.sync_s.extend(durations_s[: SAMPLES_PER_PUBLICATION - len(self.sync_s)])
 
     def count_event(self, name: str, fields: Mapping[str, Any]) -> None:
-        """Count an event of the engine."""
         if name != "role-changed":
             self.other_events += 1
             return

@@ -52,7 +52,6 @@ class InjectedFaults:
         self._gate.drop_messages(outward=outward, inward=inward)
 
     def slow_disk(self, delay_s: float) -> None:
-        """Delay each sync by `delay_s`."""
         self._check_allowed()
         if self._local.faulty is not None:
             self._local.faulty.slow_down(delay_s)

@@ -403,12 +403,10 @@ class MemberProcess:
 
     @property
     def node(self) -> str:
-        """The id of the Ray node."""
         return _node_id()
 
     @property
     def node_address(self) -> str:
-        """The address of the Ray node."""
         import ray
 
         return str(ray.util.get_node_ip_address())  # type: ignore[no-untyped-call]

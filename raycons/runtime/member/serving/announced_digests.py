@@ -38,7 +38,6 @@ class AnnouncedDigests:
 
     @property
     def has_work(self) -> bool:
-        """Whether a digest is in progress."""
         return bool(self._running)
 
     def announce(self, client: ClientId, index: Index) -> CheckProgress:
@@ -72,7 +71,6 @@ class AnnouncedDigests:
             self._update_awaited()
 
     def close(self) -> None:
-        """Close all views."""
         for client in list(self._announcements):
             self.cancel(client)
 

@@ -91,7 +91,6 @@ class Backups:
                 self.client_disconnected(client)
 
     def close(self) -> None:
-        """Close all views."""
         for client in list(self._copies):
             self.client_disconnected(client)
 

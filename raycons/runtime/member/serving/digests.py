@@ -34,7 +34,6 @@ class Digests:
 
     @property
     def has_work(self) -> bool:
-        """Whether a digest is in progress."""
         return bool(self._tasks)
 
     def request(self, client: ClientId, request: int) -> None:
@@ -58,7 +57,6 @@ class Digests:
         return task
 
     def close(self) -> None:
-        """Close all views."""
         for task in self._tasks:
             task.view.close()
         self._wanted, self._tasks = [], []

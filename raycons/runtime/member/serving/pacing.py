@@ -64,7 +64,6 @@ class AnswerPacer[T]:
         )
 
     def has_waiting(self, client: ClientId) -> bool:
-        """Whether requests of `client` are waiting."""
         return client in self._queues
 
     def submit(self, client: ClientId, request: T, now: float) -> None:

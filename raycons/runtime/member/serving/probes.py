@@ -47,7 +47,6 @@ class ProbeSampler:
             self._valid_until = now + VALID_S
 
     def take_due(self, now: float) -> Iterator[ClientRequest]:
-        """The probes to reply to now."""
         while self.due_at <= now:
             _, probe = heapq.heappop(self._delayed)
             self.due_at = self._delayed[0][0] if self._delayed else NEVER

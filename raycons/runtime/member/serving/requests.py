@@ -212,7 +212,6 @@ class PendingRequests:
         return found
 
     def fail_read(self, context: ReadContext, leader: ReplicaId, reason: str) -> None:
-        """Refuse a read."""
         found = self._take_read(context)
         if found is not None:
             code = RefusalCode.NOT_LEADER if leader else RefusalCode.UNAVAILABLE

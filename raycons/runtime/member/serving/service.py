@@ -123,7 +123,6 @@ class ClientService:
 
     @property
     def clients(self) -> int:
-        """The number of connected clients."""
         return len(self._clients)
 
     # --- turns ------------------------------------------------------------------------------------
@@ -205,7 +204,6 @@ class ClientService:
         self.announce_leader(term, leader)
 
     def announce_leader(self, term: Term, leader: ReplicaId) -> None:
-        """Tell all clients who the leader is."""
         message = self._leader(term, leader)
         for client in self._clients:
             self._ports.respond(client, message)

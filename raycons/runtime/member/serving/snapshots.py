@@ -94,7 +94,6 @@ class SnapshotTransfers:
 
     @property
     def streams(self) -> list[SnapshotStream]:
-        """The snapshots in progress."""
         return [transfer.stream for transfer in self._open.values()]
 
     def request(self, asked: StreamSnapshot, now: float) -> None:
@@ -150,7 +149,6 @@ class SnapshotTransfers:
         )
 
     def close(self) -> None:
-        """Close all views."""
         for peer in list(self._open):
             self._drop(peer)
         self._followers_wanted.clear()
@@ -188,5 +186,4 @@ class SnapshotTransfers:
         self._received_bytes = size_bytes + (self._received_bytes if sequence else 0)
 
     def installed(self) -> None:
-        """This replica installed a snapshot."""
         self.last_snapshot_bytes = self._received_bytes

@@ -137,7 +137,6 @@ class StateStreams:
             self.backups.close_idle(now)
 
     def close(self) -> None:
-        """Close all views."""
         self.snapshots.close()
         self.backups.close()
         self.digests.close()

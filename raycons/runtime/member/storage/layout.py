@@ -77,7 +77,6 @@ class GroupKeys:
         self.log_end = prefix_end(prefix)
 
     def entry(self, index: Index) -> bytes:
-        """The key of entry `index` in LOG."""
         return self.log + index.to_bytes(8, "big")
 
 

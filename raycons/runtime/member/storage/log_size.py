@@ -49,7 +49,6 @@ class LogSize:
 
     @property
     def exceeds_limit(self) -> bool:
-        """Whether the log exceeds its limit."""
         return self.bytes > self._limit
 
     @buggify("early-compaction")

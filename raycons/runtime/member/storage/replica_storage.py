@@ -102,7 +102,6 @@ class ReplicaStorage:
 
     @property
     def log_is_long(self) -> bool:
-        """Whether the log exceeds its limit."""
         return self._size.exceeds_limit
 
     @property

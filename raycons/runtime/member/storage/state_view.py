@@ -72,7 +72,6 @@ class SnapshotEncoder:
         return self._upcoming is None
 
     def read(self) -> None:
-        """Read a slice."""
         record = self._upcoming
         for _ in range(SLICE_RECORDS):
             if record is None or not self._has_room(record):

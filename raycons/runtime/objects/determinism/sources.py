@@ -109,7 +109,6 @@ class Sources:
         return self.date_us
 
     def note_sleep(self, seconds: float) -> None:
-        """A method has slept."""
         self._offset_us += round(seconds * 1e6)
 
     def draw(self, caller: Caller, size: int) -> bytes:

@@ -92,7 +92,6 @@ class Variables:
         return key if key in having or key in self.namespaces else None
 
     def assign(self, key: str, name: str, value: Any) -> None:
-        """Give a variable its stored value."""
         if key in self.closures:
             self.closures[key].cells[name].cell_contents = value
         else:

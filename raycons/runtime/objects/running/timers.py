@@ -98,7 +98,6 @@ class Timers:
         self.paused_until_us = 2**62
 
     def note_skip(self, time_us: int) -> None:
-        """The log has a `Skip` with this time."""
         if self.paused_until_us:
             self.paused_until_us = time_us + PAUSE_US
 

@@ -128,7 +128,6 @@ class Comparison:
         self._unlogged.append((through, time_us, methods))
 
     def note_checkpoint(self, id: int) -> None:
-        """The log has a checkpoint."""
         self._unlogged.append((id, 0, None))
         self._skip_checkpoints()
 

@@ -99,7 +99,6 @@ class SnapshotJob:
         self._host.start(self._on_thread)
 
     def fail(self, problem: str) -> None:
-        """End without a snapshot."""
         self.findings, self._is_done = Findings(problem=problem), True
 
     def cancel(self) -> None:

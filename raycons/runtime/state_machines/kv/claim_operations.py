@@ -298,7 +298,6 @@ class ClaimOperations:
         return ClaimState(0, False) if held is None else self._state_of(held)
 
     def list_claims(self, asked: ListClaims) -> ClaimsListed:
-        """The claims on names with a prefix."""
         living = (
             (held, self._leases[lease].owner)
             for (lease, _), held in self._claims.with_prefix(asked.prefix)

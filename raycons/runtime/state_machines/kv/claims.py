@@ -101,7 +101,6 @@ class ClaimTable:
             yield from claimed.waiting.items()
 
     def abandoned_on(self, name: bytes, at_most: int) -> list[ClaimId]:
-        """The first abandoned claims on a name."""
         claimed = self._names.get(name)
         ids = () if claimed is None else (*claimed.granted, *claimed.waiting)
         return nsmallest(at_most, (id for id in ids if id[0] in self.abandoned))
@@ -114,7 +113,6 @@ class ClaimTable:
         )
 
     def is_awaited(self, name: bytes) -> bool:
-        """Whether a claim on the name waits."""
         return name in self._names and bool(self._names[name].waiting)
 
     def grant_new_items(self, name: bytes, time_us: int) -> None:

@@ -353,7 +353,6 @@ class LeaseTable:
         return min(most, min(used, default=start + most) - start)
 
     def note_claims(self, lease: int, numbers: Iterable[int]) -> None:
-        """The lease has new claims with these numbers."""
         self._claimed.setdefault(lease, set()).update(numbers)
 
     def note_released(self, id: int, numbers: Iterable[int], settled: int) -> None:
@@ -374,7 +373,6 @@ class LeaseTable:
             self.end_with_lease(granted, time_us)
 
     def end_with_lease(self, ids: list[ClaimId], time_us: int) -> None:
-        """End claims whose lease has ended."""
         self.forget_claims(ids)
         self.claims.end(ids, time_us, lapse=True)
 

@@ -104,7 +104,6 @@ class WriteOperations:
         return done
 
     def delete(self, asked: Delete) -> DeleteDone | DeleteDeferred | Failed:
-        """Delete a key, or a range."""
         refused = validate_span(asked.key, asked.end)
         if refused is not None:
             return refused

@@ -104,7 +104,6 @@ class Session:
         return stored[_ANSWER_HEADER.size :]
 
     def delete(self) -> None:
-        """Delete the session and its answers."""
         for number in self._held:
             self._state.delete(_CURRENT, _ANSWER_KEY.pack(_ANSWER, self.id, number))
         self._state.delete(_CURRENT, _SESSION_KEY.pack(_SESSION, self.id))

@@ -93,7 +93,6 @@ class SimulatedBucket:
         return found
 
     async def delete(self, names: Sequence[str]) -> None:
-        """See Bucket: one by one, in any order."""
         for name in self._random.sample(names, len(names)):
             self._world.log_event("delete", self._site, name)
             await self._request(partial(self._objects.delete, name))

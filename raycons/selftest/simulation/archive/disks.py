@@ -74,7 +74,6 @@ class SimulatedDisks:
 
     @property
     def applied(self) -> int:
-        """The last index."""
         return self._state.last.index
 
     @property

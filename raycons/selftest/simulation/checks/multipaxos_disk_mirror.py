@@ -159,7 +159,6 @@ class MultiPaxosDiskMirror(DiskMirror[PaxosWrite]):
         self.known = max(self.known, index)
 
     def on_synced(self, batches: int) -> None:
-        """The disk has synced its first `batches` batches."""
         while self._writes and 0 < self._writes[0].position <= batches:
             write = self._writes.popleft()
             if write.promised:

@@ -157,7 +157,6 @@ class RaftDiskMirror(DiskMirror[RaftWrite]):
             del self.configurations[0]
 
     def on_synced(self, batches: int) -> None:
-        """The disk has synced its first `batches` batches."""
         while self._writes and 0 < self._writes[0].position <= batches:
             write = self._writes.popleft()
             self.reported_durable = max(self.reported_durable, write.last)

@@ -24,7 +24,6 @@ class ReplicatedTimeChecker:
         self._furthest_behind = -NEVER, 0  # by how many seconds, and its index
 
     def on_clock_jump(self, forward_s: float) -> None:
-        """A leader's clock jumped."""
         self._jumps_s += forward_s
 
     def on_proposed(self, id: EntryId, now: float) -> None:

@@ -60,5 +60,4 @@ class LockClientPool:
 
     @property
     def all_hold(self) -> bool:
-        """Whether every client holds a claim."""
         return all(client.callers[0].holds for client in self.clients)

@@ -172,7 +172,6 @@ class LeaseChecker:
         self._doubtful.add(claim)
 
     def on_release_sent(self, claim: ClaimId) -> None:
-        """A client begins to release its claim."""
         self._believed.pop(claim, None)
 
     def on_died(self, client: LeaseOwner) -> None:

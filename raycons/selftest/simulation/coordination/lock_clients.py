@@ -168,7 +168,6 @@ class LockClient(WorkloadClient):
         self.begin(partial(self.core.submit, operation), self.scenario.timeout_s, then)
 
     def read(self, question: Range, then: Callback) -> None:
-        """Read the current state."""
         ask = partial(self.core.read, question, ReadLevel.LINEARIZABLE)
         self.begin(ask, self.scenario.timeout_s, then)
 

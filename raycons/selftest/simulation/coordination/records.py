@@ -45,7 +45,6 @@ class ModelQueue:
     paused: bool = False
 
     def items_in(self, *stages: ItemState) -> list[ModelItem]:
-        """The items in these stages, by place."""
         return [work for work in self.items.values() if work.stage in stages]
 
     def first_free(self, time_us: int) -> ModelItem | None:

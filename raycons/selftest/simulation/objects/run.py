@@ -89,7 +89,6 @@ class SimulatedHost(Host):
 
     @property
     def is_alive(self) -> bool:
-        """Whether its process still runs."""
         return self._member.running and self._member.incarnation == self._incarnation
 
     def resume(self, id: int) -> None:

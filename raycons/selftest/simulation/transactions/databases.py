@@ -96,7 +96,6 @@ class Database:
         return True
 
     def list_prepared(self) -> list[Prepared]:
-        """All that is prepared."""
         now_s = self._records.wall_s
         return [Prepared(name, now_s - at) for name, at in self.prepared.items()]
 

@@ -85,7 +85,6 @@ class DecisionStore:
         return self._decide(id, Outcome.ABORT, ())
 
     def decisions(self, ids: Collection[TransactionId]) -> dict[TransactionId, Outcome]:
-        """The decisions that exist."""
         return {id: self._decisions[id][0] for id in ids if id in self._decisions}
 
     def close(self, ids: Collection[TransactionId]) -> None:
@@ -94,7 +93,6 @@ class DecisionStore:
             self.open.pop(id, None)
 
     def forget(self, still_open: Collection[TransactionId]) -> None:
-        """Delete old decisions."""
         if self._marks and self.wall_s - self._marks[-1].at < MARK_EVERY_S:
             return
         up_to = forgettable(self._marks, self.wall_s)

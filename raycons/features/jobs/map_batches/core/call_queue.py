@@ -113,7 +113,6 @@ class CallQueue:
         return is_declined
 
     def returned(self, batch: Batch, began_at: float, now: float) -> None:
-        """A call has succeeded."""
         self._streak.succeeded((self._unit, batch.first), began_at, now)
         self._split_size = math.inf
         for at in batch.rows if self.tries else ():

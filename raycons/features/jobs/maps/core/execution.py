@@ -452,7 +452,6 @@ class RunExecution:
         return StoreResults(bitmap, parts)
 
     def stored(self, change: StoreResults, now: float) -> None:
-        """The store has accepted the change."""
         self._stored_at = now
         self._drop_recorded(change.bitmap)
 

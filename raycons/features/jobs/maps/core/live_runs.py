@@ -41,7 +41,6 @@ class LiveRuns:
         return number in self._runs
 
     def add(self, run: Run, now: float = 0.0) -> None:
-        """This run is handed out."""
         self._runs[run.number] = _LiveRun(run, now)
 
     def remove(self, run: Run) -> bool:

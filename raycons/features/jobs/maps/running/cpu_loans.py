@@ -59,11 +59,9 @@ class CpuLoan:
 
     @property
     def is_active(self) -> bool:
-        """Whether the batch has one."""
         return _loans.get(self._lender) is self
 
     def end(self) -> None:
-        """Give it back."""
         if self.is_active:
             del _loans[self._lender]
 

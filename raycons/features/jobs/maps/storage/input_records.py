@@ -63,7 +63,6 @@ class InputRecords(Records):
         return await self._kv.get(self._keys.data + b"keyed") == b"some"
 
     async def put_digests(self, first: int, digests: bytes) -> None:
-        """Replace the digests of an `add`."""
         await self._keys.write([self._kv.op.put(self._keys.unit_key("marks", first), digests)])
 
     async def put_keys(self, first: int, keys: bytes) -> None:

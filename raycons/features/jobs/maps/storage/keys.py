@@ -76,7 +76,6 @@ class BatchKeys:
         return self.data + f"{kind}/{unit:012d}".encode()
 
     def end_draft(self) -> None:
-        """The draft has become a batch."""
         self.owner = MADE + self.id.encode()
 
     async def write(self, steps: Iterable[Step]) -> int:

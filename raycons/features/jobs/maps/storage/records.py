@@ -70,7 +70,6 @@ class BatchRecords:
         self.record_bytes = min(RECORD_BYTES, self._part_bytes // 4)
 
     def end_draft(self) -> None:
-        """The draft has become a batch."""
         self._keys.end_draft()
 
     # --- values of any length ---------------------------------------------------------------------
@@ -142,7 +141,6 @@ class BatchRecords:
         return spec.program, function
 
     async def revision(self) -> int:
-        """The store's revision."""
         return (await self._kv.range(prefix=self._keys.owner, limit=1, counted=False)).revision
 
     async def read_full_spec(self) -> BatchSpec:

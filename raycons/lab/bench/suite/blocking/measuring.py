@@ -23,7 +23,6 @@ class BlockingRunner:
         self._pool: ProcessPool | None = None
 
     def close(self) -> None:
-        """Kill the processes."""
         if self._pool is not None:
             self._pool.close()
 

@@ -243,7 +243,6 @@ class ClientProcessPool:
             raise
 
     async def probe(self) -> list[Probe]:
-        """Probe the members and the client processes."""
         return await probe_all(self._cluster.name, self._pool.actors)
 
     async def closed_loop(self) -> list[Measured[ClosedLoopResult]]:

@@ -70,7 +70,6 @@ class _Locks:
         self._unlock = unlock
 
     async def hold(self, name: bytes) -> None:
-        """Acquire and release a lock."""
         answer = await self._lock.call(_field(1, name) + _field(2, LEASE))
         # The answer is a header and the key of the lock's holder, which the request to unlock
         # needs.

@@ -112,7 +112,6 @@ class ThreadsafeFutures:
     def set_result(
         self, answer: asyncio.Future[Any], value: Any, error: BaseException | None = None
     ) -> None:
-        """Set the result of `answer`, from any thread."""
         with self._lock:
             self._outcomes.append((answer, value, error))
             wake = len(self._outcomes) == 1

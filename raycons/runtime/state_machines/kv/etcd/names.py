@@ -31,7 +31,6 @@ class LeaseNames:
         self._leases = {name: lease for lease, name in self._names.items()}
 
     def __iter__(self) -> Iterator[int]:
-        """The ids of the leases that have a name."""
         return iter(self._names)
 
     def add(self, lease: int, name: int) -> None:

@@ -67,7 +67,6 @@ class EtcdReads:
         return refused or validate_range(self._versions, asked)
 
     def read_range(self, asked: EtcdRange) -> EtcdRangeResult | EtcdRangePart | Failed:
-        """Answer a query."""
         now = self._versions.revision
         if asked.end is None and asked.key and not (asked.revision or asked.keys_only):
             # A fast path for the most frequent query: the current value of one key.
@@ -85,7 +84,6 @@ class EtcdReads:
         return shown
 
     def get(self, key: bytes) -> EtcdKeyValue | None:
-        """The current pair of `key`."""
         record = self._versions.record(key)
         if record is None:
             return None

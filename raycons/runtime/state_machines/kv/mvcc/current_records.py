@@ -47,7 +47,6 @@ class CurrentRecords:
         self.orphans.load()
 
     def get(self, key: bytes) -> KeyValue | None:
-        """The current pair of `key`."""
         record = self.record(key)
         return None if record is None else decode_pair(key, record)
 

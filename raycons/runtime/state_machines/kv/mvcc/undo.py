@@ -97,7 +97,6 @@ class UndoLog:
     # --- writing ----------------------------------------------------------------------------------
 
     def add(self, until: int, key: bytes, record: bytes) -> None:
-        """Add `record` of `key`, which is overwritten at `until`."""
         self._one_revision_twice = True  # perhaps: a transaction writes all keys at one revision
         self._pending.append((until, key, record))
         self._pending_bytes += len(key) + len(record) + _ITEM_BYTES
@@ -117,7 +116,6 @@ class UndoLog:
         self._pending_bytes += size_bytes + _ITEM_BYTES * len(items)
 
     def add_deleted(self, until: int, key: bytes, record: bytes) -> None:
-        """Add `record`, the last one of `key`, which is deleted at `until`."""
         self._one_revision_twice = True
         self._pending.append((until, key, None))
         self._pending_bytes += len(key) + _ITEM_BYTES

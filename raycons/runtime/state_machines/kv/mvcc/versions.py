@@ -103,7 +103,6 @@ class MvccStore(CurrentRecords):
     # --- writing ----------------------------------------------------------------------------------
 
     def put(self, key: bytes, value: bytes, revision: int) -> None:
-        """Set `key` to `value` at `revision`."""
         stored_key = PAIR + key
         self._apply_deferred_for(key)
         if self.attachments.any:

@@ -55,7 +55,6 @@ class StoredItem(msgspec.Struct, array_like=True, gc=False):
         return is_suspect(self.excused)
 
     def encode(self) -> bytes:
-        """Its record."""
         if self.free_us or self.excused:
             return _encode(self)
         has_options = self.priority or self.due_us or self.expires_us or self.keep_us
@@ -75,7 +74,6 @@ class QueueCounts(msgspec.Struct, array_like=True):
     paused: bool = False
 
     def encode(self) -> bytes:
-        """The queue's record."""
         if self.paused:
             return _encode(self)
         return _encode(astuple(self)[: 3 if self.delayed else 2])
@@ -89,7 +87,6 @@ class ItemOutcome(msgspec.Struct, array_like=True, gc=False):
     error: str
 
     def encode(self) -> bytes:
-        """Its record."""
         return _encode(self)
 
 

@@ -171,7 +171,6 @@ class ProducerOperations:
         return settled
 
     def lengths(self, asked: GetQueueLengths) -> QueueLengths:
-        """The lengths of queues with a prefix."""
         queues = self._queues
         found = (
             QueueLength(name, *queues.counts(name), paused=queues.is_paused(name))
@@ -187,7 +186,6 @@ class ProducerOperations:
         return DeadLetters(tuple(Item(it.item_id, it.deliveries, it.value) for it in found.items))
 
     def list_items(self, asked: ListItems) -> ItemsListed | Failed:
-        """A part of a queue's items."""
         refused = _validate_ids(asked.name, (asked.after,))
         if refused is not None:
             return refused

@@ -114,7 +114,6 @@ class ScheduleTable:
         self._schedules = {(each.queue, each.name): each for each in found}
 
     def set(self, asked: SetSchedule, id: int, time_us: int, term: int) -> ScheduleState | Failed:
-        """Add or replace a schedule."""
         refused = self._producers.validate(Enqueue(asked.queue, (asked.value,), (), asked.terms))
         if refused is not None:
             return refused

@@ -112,7 +112,6 @@ class QueueTable:
         self._free_us = time_us if version >= 5 else 0
 
     def mark_taken(self, name: bytes, item_id: int) -> None:
-        """Mark an item that a claim holds."""
         queue = self._queue(name)
         item = self._read(queue, item_id)
         assert item is not None
@@ -141,7 +140,6 @@ class QueueTable:
     # --- reading ----------------------------------------------------------------------------------
 
     def claimed_item(self, name: bytes, item_id: int) -> StoredItem:
-        """An item that is taken."""
         return self._queues[name].taken[item_id]
 
     def find(self, name: bytes, item_id: int) -> tuple[ItemState, StoredItem] | None:

@@ -36,12 +36,10 @@ class ItemTimers:
         self.next_us(0)
 
     def set(self, time_us: int, name: bytes, item_id: int) -> None:
-        """Set a timer for an item, unless it has one for this time."""
         self._state.put(_CURRENT, self._key(time_us, item_id) + name, b"")
         self.earliest_us = min(self.earliest_us, time_us)
 
     def is_set(self, time_us: int, name: bytes, item_id: int) -> bool:
-        """Whether an item has a timer for this time."""
         return self._state.get(_CURRENT, self._key(time_us, item_id) + name) is not None
 
     def clear(self, time_us: int, name: bytes, item_id: int) -> None:

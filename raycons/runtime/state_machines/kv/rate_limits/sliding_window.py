@@ -145,7 +145,6 @@ class RateLimit(msgspec.Struct, array_like=True):
 
     @property
     def lowest_limit(self) -> int:
-        """The lowest limit in force."""
         return min((window.rule.limit for window in self.windows), default=MAX_PERMITS)
 
     def is_outdated(self, asked: BorrowPermits) -> bool:
@@ -195,7 +194,6 @@ class RateLimit(msgspec.Struct, array_like=True):
 
     @property
     def waiting_permits(self) -> int:
-        """The permits for which calls wait."""
         return sum(
             permits for borrower in self.borrowers.values() for _, permits, _ in borrower.groups
         )
