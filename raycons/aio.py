@@ -9,8 +9,6 @@
 Import exceptions and plain data types, such as `Entry`, from `raycons`.
 """
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 from __future__ import annotations
 
 import asyncio

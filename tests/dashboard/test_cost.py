@@ -85,7 +85,7 @@ class Batch:
     def __init__(self, name: str, total: int, done: int, reads: Counter[str]) -> None:
         self.name, self.total, self.done, self.reads = name, total, done, reads
 
-    async def progress(self, timeout: float) -> raycons.Progress:  # noqa: ASYNC109
+    async def progress(self, timeout: float) -> raycons.Progress:
         self.reads[self.name] += 1
         return raycons.Progress(self.done, 0, self.total)
 

@@ -1,7 +1,5 @@
 """The locks, elections, leases, queues, steps and batches of an `AsyncCluster`."""
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 from __future__ import annotations
 
 import asyncio

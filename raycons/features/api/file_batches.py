@@ -1,8 +1,5 @@
 """`map_batches` of both clusters. It imports Arrow only when it is called."""
 
-
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, this timeout leaves a defined state
-
 from __future__ import annotations
 
 import asyncio

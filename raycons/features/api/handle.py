@@ -1,7 +1,5 @@
 """A handle for a running cluster, for asyncio: its keys, its backups, its pickling and its end."""
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 from __future__ import annotations
 
 import os

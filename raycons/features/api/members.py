@@ -1,7 +1,5 @@
 """The members of an `AsyncCluster`: changes of membership and leadership, and faults for tests."""
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 import asyncio
 import contextlib
 from typing import Any

@@ -1,7 +1,5 @@
 """What an `AsyncCluster` reports: its status, and the statistics of queues and rate limits."""
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 import asyncio
 
 from raycons.errors import Unavailable

@@ -1,7 +1,5 @@
 """Writes that depend on a lock or a lease."""
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable

@@ -8,8 +8,6 @@ Besides the errors listed at a method, all can raise `NotApplied` (`Unavailable`
 `Closed`), `OutcomeUnknown` and `BadArgument`; see `raycons.errors`.
 """
 
-# ruff: noqa: ASYNC109 - asyncio.timeout would cancel the operation, and lose its outcome
-
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from math import inf

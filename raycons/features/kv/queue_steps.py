@@ -1,7 +1,5 @@
 """Transactions that change queues together with keys; `queues.steps` builds their steps."""
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 import asyncio
 from collections.abc import Callable, Sequence
 from math import inf

@@ -5,8 +5,6 @@ after another. So their claims live on raycons' own loop, as those of a blocking
 also renewed while the receiver's loop computes, or stands still between two units.
 """
 
-# ruff: noqa: ASYNC109 - these timeouts leave a defined state
-
 import asyncio
 import inspect
 import weakref

@@ -10,8 +10,6 @@ loses its locks, even if it does not notice. The cluster then refuses its writes
 store outside raycons is safe only if it refuses tokens lower than the highest that it has seen.
 """
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Leases for asyncio: the keys that are put under one are deleted when its program ends."""
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

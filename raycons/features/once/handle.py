@@ -7,8 +7,6 @@ One program runs a step under a lock, and others wait for its result. If that pr
 the result is stored, the next one runs the step again, so effects outside raycons may happen twice.
 """
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple

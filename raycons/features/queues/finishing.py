@@ -3,8 +3,6 @@
 Items that are finished together end in one operation, which goes on if the caller stops waiting.
 """
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 from __future__ import annotations
 
 import asyncio

@@ -1,7 +1,5 @@
 """The handle of a queue, for asyncio."""
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 from collections.abc import Callable, Iterable
 from datetime import timedelta
 from typing import Any

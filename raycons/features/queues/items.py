@@ -4,8 +4,6 @@
 `finishing` ends these claims.
 """
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from functools import cached_property

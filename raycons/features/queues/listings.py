@@ -4,8 +4,6 @@ A listing passes each item once, and ends at the last item that existed when it 
 even if other programs put or fail items faster than it reads them.
 """
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Queues for monitoring: pages of their lengths and ages, and the programs that hold items."""
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 from typing import Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tickets, with which any program can wait for the result of an item."""
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -8,8 +8,6 @@ its pool (`rate_limits.loans`). A limiter itself has no state, so it can be made
 pickled.
 """
 
-# ruff: noqa: ASYNC109 - these timeouts leave a defined state
-
 import math
 from functools import lru_cache
 from typing import Any, Self, overload

@@ -4,8 +4,6 @@ A call takes permits in its own thread, under a mutex: a detour through the clie
 longer than all the rest. The loop makes the requests, and wakes the calls that wait.
 """
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 from __future__ import annotations
 
 import asyncio

@@ -1,7 +1,5 @@
 """The use of rate limits, for monitoring."""
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 import msgspec
 
 from raycons.runtime.client.names import decode_name, text_bytes

@@ -1,7 +1,5 @@
 """The handles of a synod for asyncio; `blocking` wraps them for blocking code."""
 
-# ruff: noqa: ASYNC109 - after these timeouts, the error says what was done
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

@@ -31,7 +31,7 @@ class FakeCluster:
     async def members(self) -> tuple[int, ...]:
         return tuple(self.ids)
 
-    async def add_member(self, *, timeout: float) -> None:  # noqa: ASYNC109
+    async def add_member(self, *, timeout: float) -> None:
         if self._adding_fails:
             raise Unavailable
         if self._is_lost is not False:
@@ -43,7 +43,7 @@ class FakeCluster:
         replicas = [SimpleNamespace(id=id, host=self.hosts[id]) for id in self.ids]
         return SimpleNamespace(voters=tuple(self.ids), replicas=replicas)
 
-    async def remove_member(self, id: int, *, timeout: float) -> None:  # noqa: ASYNC109
+    async def remove_member(self, id: int, *, timeout: float) -> None:
         self._removals_fail -= 1
         if self._removals_fail >= 0:
             raise ChangeInProgress
@@ -117,7 +117,7 @@ def test_the_lead_goes_to_another_where_the_planned_one_was_replaced(
             self.cluster = self
             self.leader = 1
 
-        async def transfer_leader(self, to: int, *, timeout: float) -> None:  # noqa: ASYNC109
+        async def transfer_leader(self, to: int, *, timeout: float) -> None:
             if to not in there:
                 raise NoSuchMember
             self.leader = to

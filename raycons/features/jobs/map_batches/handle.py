@@ -4,8 +4,6 @@ job = await cluster.map_batches("embed", Embedder, "in/*.parquet", output="out")
 await job.watch()
 """
 
-# ruff: noqa: ASYNC109 - as all calls of a cluster, these raise errors that say what is certain
-
 from __future__ import annotations
 
 import asyncio

@@ -6,8 +6,6 @@
 `raycons.features.jobs.maps` has the parts that work without Ray.
 """
 
-# ruff: noqa: ASYNC109 - as all calls of a cluster, these raise errors that say what is certain
-
 from __future__ import annotations
 
 import asyncio

@@ -1,7 +1,5 @@
 """Waits, for asyncio, until `claim_session` has made, resumed or released a claim."""
 
-# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
-
 import asyncio
 from collections.abc import Callable
 from functools import partial
