@@ -1,7 +1,6 @@
-"""`raycons mutants`: its output, its exit codes, and the tables that it writes."""
+"""`raycons mutants`: its output and its exit codes."""
 
 import json
-from pathlib import Path
 
 import pytest
 
@@ -10,7 +9,6 @@ from raycons.selftest.mutants import all_mutants, find
 
 FAST = ["mutants", "--campaigns", "2", "--seeds", "3"]
 HARDLY = ["--campaigns", "1", "--seeds", "1", "--seconds", "0.001"]
-BEGIN, END = "<!-- mutants of identity: begin -->", "<!-- mutants of identity: end -->"
 
 
 def test_the_list_has_every_bug_with_its_description(capsys: pytest.CaptureFixture[str]) -> None:
@@ -58,25 +56,3 @@ def test_a_mutant_that_survives_is_code_one(capsys: pytest.CaptureFixture[str]) 
 def test_a_replay_is_of_one_mutant(capsys: pytest.CaptureFixture[str]) -> None:
     assert main.run(["mutants", "--seed", "1"]) == 2
     assert "name it" in capsys.readouterr().err
-
-
-@pytest.mark.slow
-def test_the_table_of_a_duty_is_written_between_its_markers(tmp_path: Path) -> None:
-    page = tmp_path / "page.md"
-    page.write_text(f"before\n{BEGIN}\nold\n{END}\nafter\n")
-    assert main.run([*FAST, "identity", "--update", str(page)]) == 0
-    text = page.read_text()
-    assert text.startswith(f"before\n{BEGIN}\n") and text.endswith(f"{END}\nafter\n")
-    assert "old\n" not in text
-    assert "| **removed-replica-re-added-under-its-old-id**:" in text
-    assert "`raycons mutants identity --campaigns=2 --seeds=3 --jobs=1`" in text
-
-
-def test_a_file_without_the_markers_is_refused_and_kept(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    page = tmp_path / "page.md"
-    page.write_text("nothing\n")
-    assert main.run(["mutants", "identity", *HARDLY, "--update", str(page)]) == 2
-    assert page.read_text() == "nothing\n"
-    assert "lacks the lines" in capsys.readouterr().err

@@ -1,8 +1,6 @@
 """`raycons mutants`: lists the planted bugs, and counts the seeds that it takes to find each."""
 
-import shlex
 from collections.abc import Sequence
-from pathlib import Path
 
 import click
 from rich.console import Group
@@ -11,10 +9,14 @@ from rich.table import Table
 from raycons.cli.options import count_option
 from raycons.cli.output import Format, Text, emit, format_option, new_table, right_aligned, stdout
 from raycons.cli.tools.simulate import counting, fault_seconds_option, print_story
-from raycons.selftest.mutants import Mutant, choose, page
-from raycons.selftest.mutants.detection import MutationReport, run_campaigns, run_unmutated
+from raycons.selftest.mutants import Mutant, choose
+from raycons.selftest.mutants.detection import (
+    MutantResult,
+    MutationReport,
+    run_campaigns,
+    run_unmutated,
+)
 from raycons.selftest.mutants.registry import GROUPS
-from raycons.selftest.simulation.campaign import DEFAULT_SECONDS
 
 LISTED = ("name", "duty", "description", "source")  # by `--list`; as in `MutantResult`
 
@@ -29,11 +31,6 @@ LISTED = ("name", "duty", "description", "source")  # by `--list`; as in `Mutant
 @fault_seconds_option
 @count_option("--jobs", 1)
 @click.option("--seed", type=int, help="Run one mutant with this seed, and print its events.")
-@click.option(
-    "--update",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Also write the tables of complete groups between the markers of this file.",
-)
 @format_option
 @click.pass_context
 def command(
@@ -45,7 +42,6 @@ def command(
     seconds: float,
     jobs: int,
     seed: int | None,
-    update: Path | None,
     form: Format,
 ) -> None:
     """Check that the simulator finds planted bugs.
@@ -58,8 +54,8 @@ def command(
     """
     chosen = choose(names)
     if only_list:
-        if seed is not None or update is not None:
-            raise click.UsageError("--list runs nothing: omit --seed and --update")
+        if seed is not None:
+            raise click.UsageError("--list runs nothing: omit --seed")
         listed = [{field: getattr(one, field) for field in LISTED} for one in chosen]
         emit(listed, form, lambda: _list_table(listed))
         return
@@ -70,11 +66,6 @@ def command(
     with counting(f"{len(chosen)} mutants", len(chosen)) as advance:
         report = run_campaigns(chosen, campaigns, seeds, seconds, jobs, advance)
     emit(report, form, lambda: _table(report))
-    if update is not None:
-        options = [f"--campaigns={campaigns}", f"--seeds={seeds}", f"--jobs={jobs}"]
-        if seconds != DEFAULT_SECONDS:
-            options.append(f"--seconds={seconds:g}")
-        page.update(update, report, shlex.join(["raycons", "mutants", *names, *options]))
     context.exit(0 if all(found.found == campaigns for found in report.mutants) else 1)
 
 
@@ -109,8 +100,18 @@ def _table(report: MutationReport) -> Group:
         table.add_row(
             found.name,
             f"{found.found}/{found.campaigns}",
-            *page.format_seed_counts(found, report.seeds),
+            *_seed_counts(found, report.seeds),
             ", ".join(found.invariants),
         )
     replays = (Text(f"replay: {found.replay}") for found in report.mutants if found.replay)
     return Group(table, *replays)
+
+
+def _seed_counts(found: MutantResult, seeds: int) -> tuple[str, str, str]:
+    """The median, minimum and maximum of seeds until detection; `>200`: not within 200."""
+    beyond = f">{seeds}"
+    return (
+        beyond if found.median_seeds is None else f"{found.median_seeds:g}",
+        beyond if found.min_seeds is None else str(found.min_seeds),
+        beyond if found.max_seeds is None else str(found.max_seeds),
+    )

@@ -5,7 +5,6 @@ registry             all mutants by name
 scenarios            the conditions that some mutants need to have an effect
 register_scenarios   such conditions for CASPaxos
 detection            measures how many seeds it takes to find each mutant
-page                 writes the results into a Markdown file, for `raycons mutants --update`
 
 The mutants themselves, one file for each topic:
 
