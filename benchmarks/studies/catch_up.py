@@ -32,8 +32,7 @@ from raycons.features.kv.handle import AsyncKv
 from raycons.features.locks.handles import AsyncLock, lock_claim_request
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.suite.peers import etcd
-from raycons.lab.bench.suite.peers.installed import find_program
-from raycons.lab.bench.suite.peers.processes import ProcessGroup
+from raycons.lab.bench.suite.peers.processes import ProcessGroup, find_program
 from raycons.runtime.state_machines.contract import VERSION
 from raycons.runtime.transport.contract import Address
 from tests.safety.process_cluster import Process, connect, found, introduce

@@ -5,7 +5,6 @@ stores     opens a bucket with obstore
 writes     waits for Azure's asynchronous copies, and retries throttled writes
 aws        profiles, endpoints, certificates, and the region of a bucket
 azure      the variables of `az`, connection strings, and azure-identity
-google     loads the credential files that only google-auth supports
 errors     explains an error in one line, without secrets
 
 obstore itself reads many environment variables, and can use the host's role. A cloud's own library

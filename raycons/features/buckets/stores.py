@@ -1,17 +1,17 @@
 """Opens a bucket with obstore."""
 
+import json
 import os
-from datetime import timedelta
+from datetime import UTC, timedelta
 from pathlib import Path
 from typing import Any
 
 from obstore.store import from_url
 
-from raycons.features.buckets import Environment, Options
+from raycons.features.buckets import Environment, Options, first, server_at
 from raycons.features.buckets.addresses import prefix_of
 from raycons.features.buckets.aws import add_for_s3
 from raycons.features.buckets.azure import add_for_azure
-from raycons.features.buckets.google import add_for_gcs
 
 # The callers repeat what fails, and report the cause meanwhile. obstore alone would try for
 # minutes.
@@ -33,6 +33,8 @@ IN_HEADERS = (
     "AZURE_STORAGE_TOKEN",
     "GOOGLE_BEARER_TOKEN",
 )
+SCOPES = ("https://www.googleapis.com/auth/cloud-platform",)
+OF_OBSTORE = ("service_account", "authorized_user")  # the types of files that it understands
 
 
 def open_store(url: str, timeout: timedelta | None = None, **config: Any) -> Any:
@@ -72,3 +74,51 @@ def _client_options(prefix: str, environment: Environment) -> Options:
     if os.path.isfile(bundle := environment.get("REQUESTS_CA_BUNDLE", "")):
         options["root_certificate"] = Path(bundle).read_bytes()
     return options
+
+
+def add_for_gcs(options: Options, environment: Environment, bucket: str) -> str:
+    """Add the settings for a bucket; returns the name of its server."""
+    endpoint = environment.get("GOOGLE_BASE_URL")
+    if not endpoint and (emulator := environment.get("STORAGE_EMULATOR_HOST")):
+        endpoint = emulator if "://" in emulator else f"http://{emulator}"
+        options["skip_signature"] = True
+    if endpoint:
+        options["base_url"] = endpoint.rstrip("/")
+    if token := environment.get("GOOGLE_BEARER_TOKEN"):
+        options["bearer_token"] = token
+    elif key := environment.get("GOOGLE_SERVICE_ACCOUNT_KEY"):
+        options["service_account_key"] = key
+    elif not first(environment, "GOOGLE_SERVICE_ACCOUNT", "GOOGLE_SERVICE_ACCOUNT_PATH"):
+        _add_default_credentials(options, environment)
+    server = server_at(endpoint) if endpoint else ""
+    return "Google" if not server or server.endswith(".googleapis.com") else server
+
+
+def _add_default_credentials(options: Options, environment: Environment) -> None:
+    folder = Path(environment.get("CLOUDSDK_CONFIG") or "~/.config/gcloud").expanduser()
+    named = environment.get("GOOGLE_APPLICATION_CREDENTIALS")
+    file = Path(named or folder / "application_default_credentials.json")
+    if not named and not os.path.exists(file):
+        return  # obstore asks for the host's service account
+    if json.loads(file.read_bytes()).get("type") in OF_OBSTORE:
+        options["application_credentials"] = str(file)
+    else:
+        options["credential_provider"] = DefaultCredentials()
+
+
+class DefaultCredentials:
+    """Gives obstore the tokens of google-auth: for federated identities, and for impersonation."""
+
+    def __init__(self) -> None:
+        """Raises ImportError."""
+        import google.auth
+        from google.auth.transport.requests import Request
+
+        self._find, self._request = google.auth.default, Request()
+
+    def __call__(self) -> dict[str, Any]:
+        """A new token, from the files as they are now."""
+        credentials: Any = self._find(scopes=SCOPES, request=self._request)[0]
+        credentials.refresh(self._request)
+        expiry = credentials.expiry
+        return {"token": credentials.token, "expires_at": expiry and expiry.replace(tzinfo=UTC)}

@@ -3,7 +3,7 @@
 target                     the cluster under test
 kinds, schedule            all faults by name, and their order in a run
 
-faults, impairments        faults of a member: its process; its disk and network
+faults                     faults of a member's process
 agents                     signals for members on any node
 restarts                   keeps a killed member down
 membership                 transfers of leadership, changes of members, and a full stop

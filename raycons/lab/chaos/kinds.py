@@ -1,8 +1,15 @@
-"""The kinds of faults by name, with their requirements and constructors."""
+"""The kinds of faults by name, with their requirements and constructors.
 
+A member injects the faults of its disk and network itself. Unless the cluster has
+`fault_injection=True`, their `inject` raises BadArgument. Those of the disk also need its data on
+disk, and those of the network also affect clients.
+"""
+
+import asyncio
+import contextlib
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence, Set
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -11,12 +18,12 @@ from raycons.errors import BadArgument, ClusterError, Unavailable
 from raycons.lab.chaos.faults import Fault, Kill, KillAll, Partition, Pause
 from raycons.lab.chaos.gateways import KillGateway
 from raycons.lab.chaos.hosts import HostPartition, Hosts, host_of
-from raycons.lab.chaos.impairments import FailingDisk, packet_loss, slow_disk
 from raycons.lab.chaos.membership import FullStop, LeadershipTransfer, MembershipChurn
 from raycons.lab.chaos.namespaces import BOTH_WAYS, Chain
 from raycons.lab.chaos.nodes import GcsOutage, NodeReplacement, Nodes, Reboot
 from raycons.lab.chaos.schedule import PlannedFault
 from raycons.lab.chaos.target import (
+    CALL_TIMEOUT_S,
     ClusterUnderTest,
     may_lead,
     running_members,
@@ -30,6 +37,7 @@ SLOW_DISK_S = (0.01, 0.3)  # the range of the delay of each sync
 
 # `unsupported_reason` defines them.
 Need = Literal["injection", "disk", "leader", "all roles", "peers", "nodes", "hosts", "gateways"]
+HUNG_S = 3600.0  # longer than any run; `heal` ends the delay at once
 
 
 class FaultContext(msgspec.Struct, frozen=True):
@@ -253,3 +261,55 @@ def create_fault(
 def _conflicts(kind: FaultType, others: Sequence[str]) -> bool:
     """Whether this fault affects the same part of a member as another one."""
     return bool(kind.within) and any(KINDS[name].within == kind.within for name in others)
+
+
+class Impairment(NamedTuple):
+    """Calls a method of a member with these amounts, and with zeros to end the fault."""
+
+    target: ClusterUnderTest
+    replica: int
+    method: str
+    amounts: tuple[float, ...] = ()
+
+    async def inject(self) -> None:
+        await self._call(*self.amounts)
+
+    async def heal(self) -> None:
+        """Raises exceptions unless the member has ended."""
+        import ray
+
+        with contextlib.suppress(ValueError, ray.exceptions.ActorDiedError):
+            await self._call(*(0.0 for _ in self.amounts))
+
+    async def _call(self, *amounts: float) -> None:
+        member = await self.target.member(self.replica)
+        async with asyncio.timeout(CALL_TIMEOUT_S):
+            await getattr(member, self.method).remote(*amounts)
+
+
+def slow_disk(target: ClusterUnderTest, replica: int, delay_s: float = HUNG_S) -> Impairment:
+    """Delays each sync of a member, by default until `heal`."""
+    return Impairment(target, replica, "slow_disk", (delay_s,))
+
+
+def packet_loss(
+    target: ClusterUnderTest, replica: int, *, outward: float = 0.0, inward: float = 0.0
+) -> Impairment:
+    """Drops shares of the messages that a member sends and receives; 1 makes it a partition."""
+    return Impairment(target, replica, "lose", (outward, inward))
+
+
+class FailingDisk(NamedTuple):
+    """Lets the next sync of a member fail, which ends its process; Ray starts a new one."""
+
+    target: ClusterUnderTest
+    replica: int
+
+    async def inject(self) -> None:
+        import ray
+
+        with contextlib.suppress(ray.exceptions.RayActorError):  # it may end before it answers
+            await Impairment(self.target, self.replica, "break_disk").inject()
+
+    async def heal(self) -> None:
+        """Do nothing, because the new process has a working disk."""

@@ -3,7 +3,6 @@
 driver           the public function: runs the seeds, and confirms what they find
 contract         the interface of a search
 result           what the seeds found and exercised
-parallel         runs the seeds in Ray tasks
 
 variant_search   the search for the built-in protocols and their variants
 scripts          the faults that it tries

@@ -27,7 +27,6 @@ saved           that record, and its file
 explanations    the critical path of each operation
 outages         the periods in which clients waited
 elections       the phases of elections, and the steps that led to them
-terms           terms and ballots as values that sort
 verdict         the result of a check, which needs no search for puts of unique values
 picture         roles, faults, throughput and latency over time
 log_grid        the logs, as in the figures of the Raft paper

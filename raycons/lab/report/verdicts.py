@@ -14,9 +14,8 @@ from raycons.errors import BadArgument
 from raycons.lab.bench.options import TOLERANCE_PERCENT
 from raycons.lab.bench.suite.records import SIMULATED_BACKEND, Result
 from raycons.lab.bench.suite.statistics import POOLED_FAMILIES
-from raycons.lab.report.analysis.earlier import matching_results
 from raycons.lab.report.analysis.noise import MIN_ROUNDS, Significance
-from raycons.lab.report.analysis.regressions import changes
+from raycons.lab.report.analysis.regressions import changes, matching_results
 from raycons.lab.report.analysis.searches import THROUGHPUT
 from raycons.lab.report.analysis.violations import new_violations
 from raycons.lab.report.content.peers import OWN_PREFIX

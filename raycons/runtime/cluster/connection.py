@@ -53,8 +53,8 @@ from raycons.runtime.transport.deferred_client import DeferredClientTransport
 from raycons.runtime.transport.fallback_client import GRACE_S, FallbackClientTransport
 from raycons.runtime.transport.resolving import probe
 from raycons.runtime.transport.settings import TransportSettings
-from raycons.runtime.transport.single_flight import SingleFlight
 from raycons.runtime.transport.tcp_client import TcpClientTransport
+from raycons.runtime.transport.threads import SingleFlight
 from raycons.runtime.transport.tls import ray_tls_contexts
 
 RAY_S = 5.0  # Ray itself waits a minute for its head, and the process may join another Ray

@@ -40,7 +40,6 @@ For both:
 fallback_client       uses actor calls for members whose ports are blocked
 deferred_client       chooses a client's transport once the members are known
 reconnect_queue       spaces out the reconnections of a process's clients
-single_flight         lets those clients share a lookup
 clients               ids for the connections of clients
 turn                  batches the work of one event loop iteration
 threads               calls Ray without blocking the loop

@@ -45,8 +45,7 @@ from raycons.runtime.transport.links import same_incarnation
 from raycons.runtime.transport.network_filter import NetworkFilter
 from raycons.runtime.transport.reconnect_queue import reconnect_queue
 from raycons.runtime.transport.settings import TransportSettings
-from raycons.runtime.transport.single_flight import SingleFlight
-from raycons.runtime.transport.threads import call_in_thread, call_while_connected
+from raycons.runtime.transport.threads import SingleFlight, call_in_thread, call_while_connected
 from raycons.runtime.transport.versions import common_version, mismatch_reason
 from raycons.runtime.transport.wire import encode_frame
 

@@ -17,8 +17,7 @@ import grpc
 import pytest
 from aetcd.rpc import rpc_pb2 as pb
 
-from raycons.lab.bench.suite.peers.installed import find_program
-from raycons.lab.bench.suite.peers.processes import free_ports
+from raycons.lab.bench.suite.peers.processes import find_program, free_ports
 from tests.features.etcd.gateway_cluster import EtcdClient, GatewayCluster, create
 from tests.safety.local_cluster import DEADLINE_S
 

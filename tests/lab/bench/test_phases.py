@@ -2,7 +2,7 @@
 
 import pytest
 
-from raycons.lab.bench.availability.phases import Interruption, split_into_phases
+from raycons.lab.bench.availability.failover import Interruption, split_into_phases
 from raycons.lab.bench.harness.clocks import Alignment
 from raycons.lab.bench.measures import Phases
 from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus

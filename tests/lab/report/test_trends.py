@@ -7,7 +7,7 @@ import pytest
 
 from raycons.lab import load
 from raycons.lab.grids.planning import plan_grid
-from raycons.lab.report.analysis.earlier import EarlierRun
+from raycons.lab.report.analysis.regressions import EarlierRun
 from raycons.lab.report.content.trends import trends
 from raycons.lab.report.first_screen.highlights import highlights
 from raycons.lab.report.loading import LoadedSuite, read

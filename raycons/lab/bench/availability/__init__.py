@@ -2,7 +2,6 @@
 
 failover                how long a fault of the serving member interrupts a client
 faults                  injects these faults
-phases                  splits an interruption into detection, election and first commit
 node_failures           failovers after the loss of a Ray node
 figure_16               simulates the elections in that figure of the Raft paper
 partition               both sides of a partition

@@ -13,10 +13,15 @@ A trial takes three times:
 Writes from before t1 do not end the trial, because their answers may come from the old leader. The
 client begins a write every millisecond, without waiting for earlier ones. So some write is always
 waiting for the next serving member, and the pace of single writes does not affect the result.
+
+The members' reports of their roles split the interruption into phases, which add up to the whole.
+With a transfer of leadership, detection ends when the leader's message arrives, because the next
+leader starts its election at once. Between hosts, the boundaries are accurate to half the round
+trip of an actor call.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -25,12 +30,12 @@ import numpy as np
 from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError, RayconsError
 from raycons.lab.bench.availability.faults import FaultKind, LeaderFaultInjector
-from raycons.lab.bench.availability.phases import Interruption, split_into_phases
+from raycons.lab.bench.harness.clocks import Alignment
 from raycons.lab.bench.harness.collector import collector_paused
 from raycons.lab.bench.harness.connections import open_session
 from raycons.lab.bench.harness.workload import in_background
 from raycons.lab.bench.keys.loads import write_operation
-from raycons.lab.bench.measures import Phases
+from raycons.lab.bench.measures import CAMPAIGNING, Phases, failover_phases
 from raycons.lab.bench.runs import (
     Figures,
     OneRound,
@@ -44,8 +49,9 @@ from raycons.lab.bench.suite.records import Result
 from raycons.lab.bench.suite.runner import Measurement
 from raycons.lab.chaos.faults import Fault
 from raycons.lab.chaos.nodes import Nodes
-from raycons.runtime.cluster.status import ClusterStatus, term_or_ballot
+from raycons.runtime.cluster.status import ClusterStatus, ReplicaStatus, term_or_ballot
 from raycons.runtime.member.clock import boottime
+from raycons.runtime.member.monitoring.report import RoleChange
 
 Write = Callable[[int], Awaitable[object]]
 Clock = Callable[[], float]
@@ -257,3 +263,64 @@ async def failover_report(
         "replicas": len(status.members),
         **{f"{each.case.name}_failover_ms": times(each, "p50_ms") for each in others},
     }
+
+
+class Interruption(NamedTuple):
+    """The times of a fault and of the return of service, by `raycons.runtime.member.clock`."""
+
+    begin: float
+    end: float
+
+    @property
+    def seconds(self) -> float:
+        return self.end - self.begin
+
+
+def split_into_phases(
+    interruption: Interruption, lost: int, after: ClusterStatus, clocks: Mapping[int, Alignment]
+) -> Phases | None:
+    """Split an interruption into phases.
+
+    Args:
+        interruption: as clients measured it.
+        lost: the replica with the fault.
+        after: the cluster's status after the interruption.
+        clocks: those of the other replicas, by id.
+
+    Returns:
+        The phases; None if they are not known: a clock is unknown, there is no leader, or members
+        have changed roles so often that they no longer list the first changes.
+    """
+    others = [one for one in after.replicas if one.id != lost and one.role_changes]
+    if any(not _has_role_history(one, interruption.begin, clocks.get(one.id)) for one in others):
+        return None
+    changes = [
+        (one.id, it)
+        for one in others
+        for it in _role_changes_during(one, interruption, clocks[one.id])
+    ]
+    won_s, winner = max(
+        ((it.at_s, id) for id, it in changes if it.role == "leader"), default=(0, 0)
+    )
+    campaigns_s = [
+        it.at_s
+        for id, it in changes
+        if id == winner and it.role in CAMPAIGNING and it.at_s <= won_s
+    ]
+    if not campaigns_s:
+        return None
+    return failover_phases(interruption.begin, campaigns_s, won_s, interruption.end)
+
+
+def _has_role_history(replica: ReplicaStatus, since: float, clock: Alignment | None) -> bool:
+    return clock is not None and replica.role_changes[0].at_s + clock.offset_s <= since
+
+
+def _role_changes_during(
+    replica: ReplicaStatus, interruption: Interruption, clock: Alignment
+) -> Iterator[RoleChange]:
+    begin, end = interruption
+    for change in replica.role_changes:
+        at_s = change.at_s + clock.offset_s
+        if begin - clock.error_s <= at_s <= end + clock.error_s:
+            yield change._replace(at_s=min(max(at_s, begin), end))

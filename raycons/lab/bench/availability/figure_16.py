@@ -2,7 +2,7 @@
 
 `raycons.lab.simulation.elections` defines a trial. The published figures are from the text of
 section 9.3 (extended version), which has none for some curves. To measure the elections of real
-members, see `failover.py` and `phases.py`.
+members, see `failover.py`.
 """
 
 from collections.abc import Iterator, Mapping

@@ -20,7 +20,7 @@ from raycons.aio import AsyncCluster
 from raycons.errors import ClusterError
 from raycons.lab.bench.availability.failover import Milliseconds, RecoveryTimer, milliseconds
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
-from raycons.lab.bench.coordination.handover import KEY, check_mutual_exclusion, measure_handovers
+from raycons.lab.bench.coordination.locks import KEY, check_mutual_exclusion, measure_handovers
 from raycons.lab.bench.demo.killed_job import check_job_outlives_cluster, check_job_resumes
 from raycons.lab.bench.harness.connections import open_connections
 from raycons.lab.bench.harness.scratch import scratch_directory, scratch_root

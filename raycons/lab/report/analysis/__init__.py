@@ -8,7 +8,6 @@ ranking            orders the setups of each workload
 searches           makes searches for the highest rate comparable
 paired             decides whether two cases differ, round by round
 differences        finds what differs along each axis
-earlier            pairs the cases with those of an earlier run
 noise              decides whether a change exceeds the noise
 regressions        finds the results that changed since that run
 """

@@ -1,12 +1,11 @@
 """Finds the figures that changed since another run by more than the noise."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raycons.lab.bench.suite.records import CORRECTED, Case, Result, is_comparable
-from raycons.lab.report.analysis.earlier import matching_results
+from raycons.lab.bench.suite.records import CORRECTED, Case, Result, Samples, is_comparable
 from raycons.lab.report.analysis.lower_bounds import are_comparable, bound_notes
 from raycons.lab.report.analysis.noise import Significance, compare_rounds
 from raycons.lab.report.analysis.searches import (
@@ -32,6 +31,7 @@ from raycons.lab.report.elements.formatting import (
     outcome_notes,
     reaches_seconds,
     split_unit,
+    stored_case,
 )
 from raycons.lab.report.elements.parts import Section, Table
 from raycons.lab.report.loading import OLD_MEASURES, OLD_METHOD, LoadedSuite
@@ -227,3 +227,44 @@ def _warnings(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
 
 def _client_processes(result: Result) -> int:
     return sum(node.clients for node in result.rounds[0].nodes) or 1
+
+
+def matching_results(
+    before: Sequence[Result], after: Sequence[Result]
+) -> Iterator[tuple[Result, Result]]:
+    """The earlier and the later result of each case that both runs have."""
+    old = {stored_case(result.case).identity: result for result in before}
+    for result in after:
+        if (identity := stored_case(result.case).identity) in old:
+            yield old[identity], result
+
+
+class EarlierRun:
+    """What `before` measured, by the names of the cases in `after`. It is empty without one."""
+
+    def __init__(self, before: LoadedSuite | None, after: LoadedSuite) -> None:
+        self._results: dict[str, Result] = {}
+        self.samples: dict[str, dict[str, Samples]] = {}
+        if before is not None:
+            for old, new in matching_results(before.results, after.results):
+                self._results[new.case.name] = _comparable_part(old, new)
+                if is_comparable(old, new, "p50_ms"):
+                    self.samples[new.case.name] = before.samples.get(old.case.name, {})
+
+    def of(self, results: Iterable[Result]) -> list[Result]:
+        """The earlier results of these cases, with the labels that a chart has given them."""
+        return [
+            replace(old, case=result.case)
+            for result in results
+            if (old := self._results.get(result.case.name)) and old.rounds
+        ]
+
+
+def _comparable_part(old: Result, new: Result) -> Result:
+    """Leave out the figures whose definition has been corrected since."""
+
+    def kept(figures: Mapping[str, float]) -> dict[str, float]:
+        return {name: value for name, value in figures.items() if is_comparable(old, new, name)}
+
+    rounds = tuple(replace(taken, figures=kept(taken.figures)) for taken in old.rounds)
+    return replace(old, rounds=rounds, pooled=kept(old.pooled))

@@ -7,7 +7,7 @@ import numpy as np
 
 from raycons.charts.plot import MAX_SERIES, Point
 from raycons.lab.bench.suite.records import Case, Result
-from raycons.lab.report.analysis.earlier import EarlierRun
+from raycons.lab.report.analysis.regressions import EarlierRun
 from raycons.lab.report.analysis.searches import THROUGHPUT, at_rate_of
 from raycons.lab.report.analysis.violations import protocol_name
 from raycons.lab.report.content.failovers import AllSamples

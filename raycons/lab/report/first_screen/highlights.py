@@ -8,10 +8,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from raycons.lab.bench.suite.records import Case, Result
-from raycons.lab.report.analysis.earlier import EarlierRun
 from raycons.lab.report.analysis.locations import WEIGHTED
 from raycons.lab.report.analysis.lower_bounds import AT_LEAST, NOTE
 from raycons.lab.report.analysis.ranking import has_choice
+from raycons.lab.report.analysis.regressions import EarlierRun
 from raycons.lab.report.analysis.searches import THROUGHPUT, is_search
 from raycons.lab.report.analysis.violations import MARK
 from raycons.lab.report.content.capacity import Curve, curve_pictures, curves

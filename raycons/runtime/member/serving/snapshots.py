@@ -10,7 +10,7 @@ from raycons.consensus.messages import SnapshotChunk
 from raycons.consensus.quorum import ReplicaId
 from raycons.runtime.member.ports import EnginePorts
 from raycons.runtime.member.serving.send_window import EncodedChunk, SendWindow
-from raycons.runtime.member.storage.log_retention import LogRetention
+from raycons.runtime.member.storage.log_size import LogRetention
 from raycons.runtime.member.storage.state import WriteBehindState
 from raycons.runtime.member.storage.state_view import SLICE_RECORDS, SnapshotEncoder, StateView
 from raycons.runtime.state_machines.contract import Table

@@ -5,7 +5,6 @@ replica_storage  log, hard state and applied state
 raft_storage     the log of Raft
 paxos_storage    the slots of MultiPaxos
 log_size         decides where to truncate the log
-log_retention    decides how much of the log the peers still need
 state            the applied state, with a write-back buffer
 state_view       consistent views of it, for snapshots and digests
 snapshot_room    whether the disk has room for a snapshot

@@ -8,8 +8,7 @@ import pytest
 
 from raycons.config import MemberSettings, Roles
 from raycons.consensus.messages import SnapshotChunk
-from raycons.runtime.member.storage.log_retention import LOG_PER_SNAPSHOT_BYTE
-from raycons.runtime.member.storage.log_size import FAR_TOO_LONG
+from raycons.runtime.member.storage.log_size import FAR_TOO_LONG, LOG_PER_SNAPSHOT_BYTE
 from raycons.selftest.simulation.members import VirtualMember
 
 from .group import Group

@@ -9,7 +9,7 @@ from raycons.lab.bench.suite.blocking.cases import BlockingCase
 from raycons.lab.bench.suite.blocking.processes import CallingProcess, Load, measure_calls
 from raycons.lab.bench.suite.latencies import closed_loop_measurement
 from raycons.lab.bench.suite.loads.clusters import LoadRunner
-from raycons.lab.bench.suite.peers.installed import library_version
+from raycons.lab.bench.suite.peers.processes import library_version
 from raycons.lab.bench.suite.peers.serving import PeerRunner, worker_niceness
 from raycons.lab.bench.suite.runner import Measurement
 

@@ -3,7 +3,6 @@
 contract           the interface through which all systems get the same load
 cases              all peers by name, and their loads
 serving            measures these loads on a peer
-installed          finds a peer's programs, or says how to install them
 processes          starts and stops a peer's processes
 
 The systems:

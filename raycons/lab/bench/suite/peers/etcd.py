@@ -14,8 +14,13 @@ from typing import TYPE_CHECKING, Any
 from raycons.features.etcd.schema import message_class
 from raycons.lab.bench.suite.peers.contract import Change, Client, Peer
 from raycons.lab.bench.suite.peers.grpc_client import GrpcConnection, dial
-from raycons.lab.bench.suite.peers.installed import find_program, version
-from raycons.lab.bench.suite.peers.processes import LOOPBACK, ProcessGroup, free_ports
+from raycons.lab.bench.suite.peers.processes import (
+    LOOPBACK,
+    ProcessGroup,
+    find_program,
+    free_ports,
+    version,
+)
 from raycons.lab.bench.suite.peers.watching import open_watches
 from raycons.runtime.state_machines.kv.keys import after_prefix
 from raycons.runtime.transport.contract import Address

@@ -1,7 +1,10 @@
-"""Starts the processes of a peer, checks them, and ends them after the measurement."""
+"""Finds the programs of a peer, starts and checks its processes, and ends them afterward."""
 
 import asyncio
+import functools
+import importlib.metadata
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -11,11 +14,14 @@ from pathlib import Path
 from typing import Self
 
 from raycons.errors import ClusterError
+from raycons.lab.bench.suite.plan import NotInstalled
 
 LOOPBACK = "127.0.0.1"
 READY_TIMEOUT_S = 60.0  # Java takes ten on a busy laptop
 POLL_S = 0.05
 LINE_CHARACTERS = 300  # the most that is shown of a line
+VERSION = re.compile(r"\d+(\.\d+)+")
+VERSION_TIMEOUT_S = 10.0
 
 
 class ProcessGroup:
@@ -122,3 +128,41 @@ def command_prefix(niceness: int = 0) -> list[str]:
     nice = ["nice", "-n", str(niceness)] if niceness > 0 else []
     bound = ["setpriv", "--pdeathsig", "KILL", "--"] if shutil.which("setpriv") else []
     return [*nice, *bound]
+
+
+def find_program(name: str, package: str) -> str:
+    """The path of a program. Raises NotInstalled if it is not on the PATH."""
+    path = shutil.which(name)
+    if path is None:
+        raise NotInstalled(
+            f"{name} is not on the PATH; on Debian and Ubuntu: apt-get install {package}"
+        )
+    return path
+
+
+def version(name: str, package: str) -> str:
+    """The version that a program prints; "" if it prints none. Raises as `find_program`."""
+    return _version(find_program(name, package))
+
+
+@functools.cache
+def _version(path: str) -> str:
+    told = subprocess.run(
+        [path, "--version"],
+        capture_output=True,
+        text=True,
+        timeout=VERSION_TIMEOUT_S,
+        check=False,
+    )
+    found = VERSION.search(told.stdout)
+    return found[0] if found else ""
+
+
+def library_version(name: str) -> str:
+    """The version of a Python package. Raises NotInstalled if it cannot be imported."""
+    try:
+        return importlib.metadata.version(name)
+    except importlib.metadata.PackageNotFoundError:
+        raise NotInstalled(
+            f"the Python package {name} is missing; pip install 'raycons[peers]'"
+        ) from None

@@ -10,8 +10,14 @@ from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING, Any, cast
 
 from raycons.lab.bench.suite.peers.contract import Client, Peer
-from raycons.lab.bench.suite.peers.installed import find_program, library_version, version
-from raycons.lab.bench.suite.peers.processes import LOOPBACK, ProcessGroup, free_ports
+from raycons.lab.bench.suite.peers.processes import (
+    LOOPBACK,
+    ProcessGroup,
+    find_program,
+    free_ports,
+    library_version,
+    version,
+)
 
 if TYPE_CHECKING:
     import hiredis

@@ -13,8 +13,12 @@ from typing import Any
 
 from raycons.errors import ClusterError
 from raycons.lab.bench.suite.peers.contract import Client, Peer
-from raycons.lab.bench.suite.peers.installed import library_version
-from raycons.lab.bench.suite.peers.processes import LOOPBACK, ProcessGroup, free_ports
+from raycons.lab.bench.suite.peers.processes import (
+    LOOPBACK,
+    ProcessGroup,
+    free_ports,
+    library_version,
+)
 from raycons.runtime.system.python import PYTHON, with_path
 from raycons.util import thread_locks
 

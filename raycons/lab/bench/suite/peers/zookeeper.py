@@ -7,8 +7,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from raycons.lab.bench.suite.peers.contract import Client, Peer
-from raycons.lab.bench.suite.peers.installed import find_program
-from raycons.lab.bench.suite.peers.processes import LOOPBACK, ProcessGroup, free_ports
+from raycons.lab.bench.suite.peers.processes import LOOPBACK, ProcessGroup, find_program, free_ports
 from raycons.lab.bench.suite.peers.zookeeper_client import Session
 from raycons.lab.bench.suite.plan import NotInstalled
 
