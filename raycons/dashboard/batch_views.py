@@ -11,7 +11,6 @@ from raycons.dashboard import documents as doc
 from raycons.dashboard import listings
 from raycons.dashboard.cache import CostlyReading
 from raycons.dashboard.failures import FailedRows, FailedUnits
-from raycons.dashboard.history import RATE_STEPS, History
 from raycons.dashboard.listings import ROWS, SLOW_S, TIMEOUT_S, converted
 from raycons.dashboard.parameters import Missing, Query
 from raycons.dashboard.values import as_text, plain_text
@@ -42,7 +41,6 @@ class BatchViews:
         )
         self._latest = CostlyReading(self._read_latest, max_rest_s=TIMEOUT_S)
         self._numbers: dict[tuple[str, int], int | None] = {}  # by a key's text, and the total
-        self._history = History()
 
     def update(self, batch: AsyncJob[Any], progress: doc.BatchRow) -> None:
         """The batch has this handle and this progress now."""
@@ -134,18 +132,12 @@ class BatchViews:
 
     async def _rates(self) -> tuple[doc.Series, doc.Series]:
         """Of the units that are done, and of those that fail."""
-        if rates := (await retry_until_timeout(self.reader.timeline, TIMEOUT_S)).rates():
-            end_s = rates[-1][0]
-            return (
-                [(round(at - end_s, 1), round(done, 3)) for at, done, _ in rates],
-                [(round(at - end_s, 1), round(failed, 3)) for at, _, failed in rates],
-            )
-        # The coordinator of an earlier release stores no timeline.
-        progress, history, now = self._progress, self._history, time.monotonic()
-        if progress.state in ("running", "blocked"):
-            history.count("done", now, progress.done, steps=RATE_STEPS)
-            history.count("failed", now, progress.failed, steps=RATE_STEPS)
-        return history.series("done", now), history.series("failed", now)
+        rates = (await retry_until_timeout(self.reader.timeline, TIMEOUT_S)).rates()
+        end_s = rates[-1][0] if rates else 0.0
+        return (
+            [(round(at - end_s, 1), round(done, 3)) for at, done, _ in rates],
+            [(round(at - end_s, 1), round(failed, 3)) for at, _, failed in rates],
+        )
 
 
 def _keys_of(text: str) -> list[object]:
