@@ -58,7 +58,7 @@ class _PortableResult:
         return (portable_result(part, self._module) for part in self._answer)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # Ray sends a local function with its code, so the receiver may have an earlier release.
+        # Ray sends a local function with its code, so the receiver need not have raycons.
         def arrive(answer: Any, file: str) -> Any:
             try:
                 from raycons.runtime.serialization.copies import with_own_classes
