@@ -11,9 +11,6 @@ import os
 import re
 import signal
 import socket
-import subprocess
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -25,14 +22,14 @@ from raycons.runtime.cluster.ray_connection.tokens import MODE, make_token
 from raycons.runtime.ray_internals.host import address_file, ray_command
 from raycons.runtime.store.host import default_root, make_directory, replace_file
 from raycons.runtime.store.permissions import FILE, restrict_root
-from raycons.runtime.system.processes import start_time
+from raycons.runtime.system.processes import start_logged, start_time
 from raycons.runtime.transport.contract import Address
 from raycons.runtime.transport.files import raise_file_limit
+from raycons.util.tasks import wait_until
 
 LOG = "local-ray.log"
 START_TIMEOUT_S = 90.0  # Ray itself gives up after some 60 s
 STOP_TIMEOUT_S = 20.0
-POLL_INTERVAL_S = 0.1
 
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 _ERROR = re.compile(r"^(\S*Error|\S*Exception)\b|unexpectedly")
@@ -52,28 +49,24 @@ def start() -> LocalRay:
     if environment[MODE].lower() == "token":
         make_token()
     raise_file_limit()  # Ray inherits it, and a Mac's is 256
-    with log.open("wb") as output:
-        process = subprocess.Popen(
-            [
-                *(*ray_command(), "start", "--head", "--block"),
-                *(f"--port={port}", f"--node-ip-address={host}", "--include-dashboard=false"),
-                "--disable-usage-stats",
-                "--dashboard-agent-listen-port=0",  # its fixed one may be among those drawn
-                # Any free port, as with `ray.init`. Two Rays on a host would both begin at 10002.
-                *("--min-worker-port=0", "--max-worker-port=0"),
-            ],
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=subprocess.STDOUT,
-            start_new_session=True,  # a Ctrl-C at this terminal must not reach it
-            env=environment,
-        )
+    command = [
+        *(*ray_command(), "start", "--head", "--block"),
+        *(f"--port={port}", f"--node-ip-address={host}", "--include-dashboard=false"),
+        "--disable-usage-stats",
+        "--dashboard-agent-listen-port=0",  # its fixed one may be among those drawn
+        # Any free port, as with `ray.init`. Two Rays on a host would both begin at 10002.
+        *("--min-worker-port=0", "--max-worker-port=0"),
+    ]
+    # In its own session, because a Ctrl-C at this terminal must not reach it.
+    process = start_logged(command, log, env=environment, start_new_session=True)
     started = start_time(process.pid)
     address = str(Address(host, port))
     record = LocalRay(process.pid, started or 0, address, note)
     replace_file(log.parent / RECORD, msgspec.json.encode(record))
     try:
-        up = _wait(lambda: process.poll() is not None or _address_recorded(record), START_TIMEOUT_S)
+        up = wait_until(
+            lambda: process.poll() is not None or _address_recorded(record), START_TIMEOUT_S
+        )
     except BaseException:
         stop(record)
         raise
@@ -128,7 +121,7 @@ def stop(record: LocalRay) -> None:
     with contextlib.suppress(ProcessLookupError):
         if start_time(record.pid) == record.started:
             os.kill(record.pid, signal.SIGTERM)
-            if not _wait(lambda: start_time(record.pid) != record.started, STOP_TIMEOUT_S):
+            if not wait_until(lambda: start_time(record.pid) != record.started, STOP_TIMEOUT_S):
                 os.killpg(record.pid, signal.SIGKILL)
     remove_ray_record(record)
 
@@ -146,12 +139,3 @@ def _address_recorded(record: LocalRay) -> bool:
         return Path(record.note).read_text().strip() == record.address
     except OSError:
         return False
-
-
-def _wait(condition: Callable[[], bool], timeout_s: float) -> bool:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        if time.monotonic() >= deadline:
-            return False
-        time.sleep(POLL_INTERVAL_S)
-    return True

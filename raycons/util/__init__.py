@@ -12,6 +12,6 @@ numeric        converts numbers of any type to `int` and `float`
 rtt            estimates a round-trip time, and derives timeouts from it
 spreadsheets   keeps text in a CSV file from becoming a formula
 structs        copies the attributes of an object into a struct
-tasks          waits that asyncio lacks
+tasks          waits that the standard library lacks
 thread_locks   locks that Ctrl-C cannot leave held
 """

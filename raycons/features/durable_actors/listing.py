@@ -27,6 +27,7 @@ from raycons.features.durable_actors.storage import (
 from raycons.runtime.cluster.ray_connection.connecting import join_ray
 from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.member.ray_support.lookup import call_in_thread
+from raycons.util.tasks import wait_until
 
 REPLY_TIMEOUT_S = 10.0  # how long a process may take to answer before it is killed
 
@@ -118,10 +119,8 @@ def _request_exit(cluster: str, name: str) -> bool:
 
 
 def _await(condition: Callable[[], bool], deadline: float, name: str) -> None:
-    while not condition():
-        if time.monotonic() > deadline:
-            raise Unavailable.timed_out(f"durable actor {name!r} has not restarted yet")
-        time.sleep(0.05)
+    if not wait_until(condition, deadline - time.monotonic(), 0.05):
+        raise Unavailable.timed_out(f"durable actor {name!r} has not restarted yet")
 
 
 def _start_count(cluster: Cluster, name: str, deadline: float) -> int:

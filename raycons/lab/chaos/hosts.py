@@ -12,9 +12,7 @@ import contextlib
 import os
 import re
 import shutil
-import subprocess
 import tempfile
-import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -29,7 +27,9 @@ from raycons.runtime.cluster.ray_connection.heads import accepts_connections
 from raycons.runtime.ray_internals.host import ray_command
 from raycons.runtime.ray_internals.process import reload_ray_settings
 from raycons.runtime.system.own import with_variables
+from raycons.runtime.system.processes import start_logged
 from raycons.runtime.transport.contract import Address
+from raycons.util.tasks import wait_until
 
 PORT = 6379
 START_TIMEOUT_S = 60.0
@@ -183,15 +183,12 @@ class LocalHosts:
             *(f"--node-ip-address={address}", "--num-cpus=1", "--disable-usage-stats"),
             *(f"--object-store-memory={STORE_BYTES}", f"--temp-dir={files}"),
         )
-        with (self._logs / f"{number}.log").open("wb") as output:
-            subprocess.Popen(
-                self._space.command(address, *self._own_scratch(address), *ray, *arguments, *node),
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=subprocess.STDOUT,
-                start_new_session=True,  # protects it from a Ctrl-C in this terminal
-                env=os.environ | {"RAYCONS_HOME": str(self._data_root(address))},
-            )
+        start_logged(
+            self._space.command(address, *self._own_scratch(address), *ray, *arguments, *node),
+            self._logs / f"{number}.log",
+            start_new_session=True,  # protects it from a Ctrl-C in this terminal
+            env=os.environ | {"RAYCONS_HOME": str(self._data_root(address))},
+        )
 
     def _own_scratch(self, address: str) -> tuple[str, ...]:
         """The prefix of a command whose TMPDIR has the same path on each host, but other files."""
@@ -227,8 +224,5 @@ def _live_node_count() -> int:
 
 
 def _wait(condition: Callable[[], bool], otherwise: str) -> None:
-    deadline = time.monotonic() + START_TIMEOUT_S
-    while not condition():
-        if time.monotonic() >= deadline:
-            raise ClusterError(f"Ray did not start on the virtual hosts: {otherwise}")
-        time.sleep(POLL_INTERVAL_S)
+    if not wait_until(condition, START_TIMEOUT_S, POLL_INTERVAL_S):
+        raise ClusterError(f"Ray did not start on the virtual hosts: {otherwise}")

@@ -3,6 +3,7 @@
 import contextlib
 import ctypes
 import os
+import subprocess
 import sys
 import threading
 import time
@@ -163,6 +164,16 @@ def _watch_by_thread(pid: int) -> int:
 
     threading.Thread(target=poll, name="raycons-watch", daemon=True).start()
     return watched
+
+
+def start_logged(
+    command: Sequence[str], log: Path, mode: str = "wb", **options: Any
+) -> subprocess.Popen[bytes]:
+    """Start a command with `Popen`'s options. It has no input, and all its output goes to `log`."""
+    with log.open(mode) as output:
+        return subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.STDOUT, **options
+        )
 
 
 def bound(command: Sequence[str]) -> list[str]:

@@ -5,7 +5,6 @@ import http.client
 import os
 import secrets
 import shutil
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
@@ -16,7 +15,7 @@ from raycons.errors import ClusterError
 from raycons.lab.bench.harness.scratch import scratch_directory
 from raycons.lab.bench.suite.peers.processes import LOOPBACK, free_ports
 from raycons.runtime.system.own import with_variables
-from raycons.runtime.system.processes import bound
+from raycons.runtime.system.processes import bound, start_logged
 
 BUCKET = "archives"
 START_TIMEOUT_S = 60.0
@@ -62,17 +61,15 @@ def minio_server() -> Iterator[S3Server]:
     if program is None:
         raise ClusterError("`minio` is not on the PATH: install conda-forge's minio-server")
     server = S3Server(free_ports(1)[0], secrets.token_hex(8), secrets.token_hex(16))
-    with scratch_directory("minio") as root, (root / "log").open("wb") as log:
+    with scratch_directory("minio") as root:
         (root / "data" / BUCKET).mkdir(parents=True)
         settings = {"MINIO_ROOT_USER": server.key, "MINIO_ROOT_PASSWORD": server.secret}
         settings |= {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
         address = f"{LOOPBACK}:{server.port}"
-        process = subprocess.Popen(
+        process = start_logged(
             bound([program, "server", "--quiet", "--address", address, str(root / "data")]),
+            root / "log",
             env={"PATH": os.environ["PATH"], "HOME": str(root), **settings},
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
         )
         try:
             deadline = time.monotonic() + START_TIMEOUT_S

@@ -18,6 +18,7 @@ from typing import Self
 from raycons.errors import ClusterError
 from raycons.lab.bench.harness.scratch import scratch_root
 from raycons.lab.bench.suite.peers.processes import command_prefix
+from raycons.runtime.system.processes import start_logged
 
 # Where packages of Debian and of PostgreSQL's own repositories put the programs.
 INSTALL_DIRECTORIES = ("usr/lib/postgresql/[0-9]*/bin", "usr/pgsql-[0-9]*/bin")
@@ -67,17 +68,11 @@ class PostgresServer:
 
     def _spawn(self) -> subprocess.Popen[bytes]:
         settings = [f"--{name}={value}" for name, value in self._settings.items()]
-        command = [self._programs / "postgres", "-D", self._data, "-k", self.folder, *settings]
-        with self._log.open("wb") as log:
-            return subprocess.Popen(
-                [*command_prefix(), *map(str, command)],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                cwd=self.folder,
-                user=self._user,
-                start_new_session=True,
-            )
+        server = [self._programs / "postgres", "-D", self._data, "-k", self.folder, *settings]
+        command = [*command_prefix(), *map(str, server)]
+        return start_logged(
+            command, self._log, cwd=self.folder, user=self._user, start_new_session=True
+        )
 
     def _accepts_connections(self, pid: int) -> bool:
         try:

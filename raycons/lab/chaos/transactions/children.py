@@ -14,7 +14,7 @@ from typing import Any
 
 from raycons.errors import ClusterError
 from raycons.runtime.cluster.ray_connection.isolation import isolated_environment
-from raycons.runtime.system.processes import session
+from raycons.runtime.system.processes import session, start_logged
 from raycons.runtime.system.python import PYTHON, with_path
 
 ANSWER_TIMEOUT_S = 180.0  # enough for a new Ray and a cluster on a busy host
@@ -43,12 +43,11 @@ class ChildProcess:
     def start(self) -> None:
         """Start the program, without waiting for it."""
         self._line, theirs = Pipe()
-        with theirs, self._log.open("ab") as log:
-            self._process = subprocess.Popen(
+        with theirs:
+            self._process = start_logged(
                 [*SHELL, *PYTHON, "-m", self._module, str(theirs.fileno())],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
+                self._log,
+                mode="ab",
                 env=with_path(self._environment),
                 pass_fds=[theirs.fileno()],
                 start_new_session=True,

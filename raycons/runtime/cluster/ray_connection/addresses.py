@@ -7,7 +7,6 @@ RAY_ADDRESS has priority, then the Ray that runs the process's cluster on this h
 import contextlib
 import os
 import socket
-import time
 
 from raycons.errors import ClusterError
 from raycons.runtime.cluster.ray_connection.heads import (
@@ -22,6 +21,7 @@ from raycons.runtime.member.ray_support.local_endpoints import local_endpoints
 from raycons.runtime.member.spec import without_run
 from raycons.runtime.ray_internals.host import has_node, running_addresses, started_address
 from raycons.runtime.ray_internals.process import head_address, raylet_socket
+from raycons.util.tasks import wait_until
 
 NODE_S = 5.0  # enough for a node that is just starting
 POLL_S = 0.2
@@ -168,15 +168,12 @@ def _not_a_head_message(answer: ProbeResult, host: str, port: int) -> str:
 
 def _await_node(named: str, host: str) -> None:
     """Raise ClusterError if no Ray node runs here: a driver joins through one."""
-    deadline = time.monotonic() + NODE_S
-    while not has_node():
-        if time.monotonic() >= deadline:
-            raise ClusterError(
-                f"{named} is a Ray cluster that has no node on this host, and a program can only "
-                "join through one: run it on one of that cluster's hosts, submit it as a Ray job, "
-                f"or set RAY_ADDRESS=ray://{host}:10001"
-            )
-        time.sleep(POLL_S)
+    if not wait_until(has_node, NODE_S, POLL_S):
+        raise ClusterError(
+            f"{named} is a Ray cluster that has no node on this host, and a program can only "
+            "join through one: run it on one of that cluster's hosts, submit it as a Ray job, "
+            f"or set RAY_ADDRESS=ray://{host}:10001"
+        )
 
 
 def _bracket_ipv6(host: str) -> str:

@@ -21,6 +21,7 @@ from raycons.runtime.ray_internals.host import started_address
 from raycons.runtime.ray_internals.process import head_address, ray_connection_id
 from raycons.runtime.transport.contract import Address
 from raycons.runtime.transport.tls import ray_tls_contexts
+from raycons.util.tasks import wait_until
 
 HEAD_S = 0.6  # for a head that runs; its host accepts the connection, however busy it is
 CONNECT_S = 2.0  # a head that has not accepted a connection by then does not exist
@@ -101,9 +102,7 @@ def is_alive(head: str) -> bool:
 
 def wait_for_exit(head: str) -> None:
     """Wait until a head that may be shutting down has exited, for at most `SHUTDOWN_S`."""
-    deadline = time.monotonic() + SHUTDOWN_S
-    while is_alive(head) and time.monotonic() < deadline:
-        time.sleep(POLL_S)
+    wait_until(lambda: not is_alive(head), SHUTDOWN_S, POLL_S)
 
 
 def is_responsive(head: str, within_s: float) -> bool:

@@ -15,6 +15,7 @@ from typing import Self
 
 from raycons.errors import ClusterError
 from raycons.lab.bench.suite.plan import NotInstalled
+from raycons.runtime.system.processes import start_logged
 
 LOOPBACK = "127.0.0.1"
 READY_TIMEOUT_S = 60.0  # Java takes ten on a busy laptop
@@ -55,17 +56,14 @@ class ProcessGroup:
         Linux schedules each session as a group (autogroups). So use `own_session` only if each
         member of raycons has one too, as on virtual hosts.
         """
-        with self._log(name).open("wb") as log:
-            self._running[name] = subprocess.Popen(
-                [*command_prefix(self._niceness), *command],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                cwd=self.folder,
-                env={"PATH": os.environ["PATH"], **(environment or {})},
-                start_new_session=own_session,
-                process_group=None if own_session else 0,  # Ctrl-C must only reach this process
-            )
+        self._running[name] = start_logged(
+            [*command_prefix(self._niceness), *command],
+            self._log(name),
+            cwd=self.folder,
+            env={"PATH": os.environ["PATH"], **(environment or {})},
+            start_new_session=own_session,
+            process_group=None if own_session else 0,  # Ctrl-C must only reach this process
+        )
 
     def pid(self, name: str) -> int:
         return self._running[name].pid
