@@ -17,6 +17,7 @@ import os
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Literal
 
+from raycons.arguments import check_seconds
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import Conflict
@@ -50,7 +51,7 @@ from raycons.runtime.cluster.ray_connection.connecting import (
     join_ray,
 )
 from raycons.runtime.cluster.ray_connection.ray_client import refuse_extra_client
-from raycons.runtime.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
+from raycons.runtime.cluster.settings import Protocol, Reads, Storage, TransportKind
 from raycons.runtime.cluster.start_notice import StartNotice
 from raycons.runtime.forks import refuse_fork
 from raycons.runtime.serialization.codecs import codec_named

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from rich.console import Group, RenderableType
 from rich.live import Live
 
+from raycons.arguments import check_seconds
 from raycons.cli.output import Format, Text, emit, new_table, note, stdout
 from raycons.errors import ArchiveError
 from raycons.util.formatting import format_bytes, format_job_state, printable
@@ -72,7 +73,6 @@ def _read(url: str, name: str | None, timeout_s: float) -> StoredStatus:
     from raycons.features.archive.running.tasks import Tasks
     from raycons.features.archive.settings import address
     from raycons.features.archive.stores import reach_bucket
-    from raycons.runtime.cluster.settings import check_seconds
 
     async def read() -> StoredStatus:
         async with asyncio.timeout(check_seconds("--timeout", timeout_s)) as limit:

@@ -16,6 +16,7 @@ from rich.console import Group
 from rich.live import Live
 from rich.table import Table
 
+from raycons.arguments import check_seconds
 from raycons.cli import local_ray
 from raycons.cli.archive_status import show_archive
 from raycons.cli.etcd import gateway_options
@@ -471,7 +472,6 @@ def _verify(name: str | None, form: Format, timeout: float) -> int:
     """Check the cluster's data, and print the result below its status; returns the exit code."""
     from raycons.runtime.client.background import background
     from raycons.runtime.cluster.integrity_check import check_integrity
-    from raycons.runtime.cluster.settings import check_seconds
 
     if click.get_current_context().get_parameter_source("timeout") is ParameterSource.DEFAULT:
         timeout = VERIFY_TIMEOUT_S

@@ -2,6 +2,7 @@
 
 import click
 
+from raycons.arguments import check_seconds
 from raycons.cli.output import Format, emit, format_option
 from raycons.cli.session import connected, running_option, timeout_option
 
@@ -24,7 +25,6 @@ def skip_call(call: int, name: str | None, timeout: float, form: Format) -> None
     from raycons.features.api.handle import connect_cluster
     from raycons.features.state_machine import skipping
     from raycons.runtime.client.background import background
-    from raycons.runtime.cluster.settings import check_seconds
 
     async def skip(name: str) -> str:
         async with await connect_cluster(name) as cluster:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from raycons.arguments import check_seconds
 from raycons.config import WITH_A_LOG, RaftSettings, Roles
 from raycons.consensus.quorum import Majority, QuorumSystem
 from raycons.consensus.shapes import shape_of
@@ -18,13 +19,7 @@ from raycons.features.etcd.settings import FILES, EtcdSettings, check_etcd_setti
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.cluster.eligibility import Hosts, selector_of
 from raycons.runtime.cluster.naming import check_name
-from raycons.runtime.cluster.settings import (
-    ClusterSettings,
-    Storage,
-    check_numbers,
-    check_seconds,
-    check_settings,
-)
+from raycons.runtime.cluster.settings import ClusterSettings, Storage, check_numbers, check_settings
 from raycons.runtime.store.host import absolute_root
 from raycons.util.numeric import whole_number
 

@@ -11,6 +11,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Literal, Self, overload
 
+from raycons.arguments import check_seconds
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import Closed, RayconsError
@@ -50,7 +51,7 @@ from raycons.runtime.cluster.ray_connection.connecting import (
     join_or_start_ray,
     join_ray,
 )
-from raycons.runtime.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
+from raycons.runtime.cluster.settings import Protocol, Reads, Storage, TransportKind
 from raycons.runtime.cluster.start_notice import StartNotice
 from raycons.runtime.cluster.status import ClusterStatus  # noqa: F401 - see `forward`
 from raycons.runtime.cluster.task_clients import task_connections

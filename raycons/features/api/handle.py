@@ -11,6 +11,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, overload
 
+from raycons.arguments import check_seconds
 from raycons.features.api.features import AsyncCoordination
 from raycons.features.api.file_batches import AsyncFileBatches
 from raycons.features.api.members import AsyncMembership
@@ -29,7 +30,6 @@ from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.client.syncing import sync
 from raycons.runtime.cluster.joining import Connection, open_connection
 from raycons.runtime.cluster.member_actors import ClusterSpec, MemberActors
-from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.member.ray_support.rediscovery import FoundMember
 from raycons.runtime.serialization.codecs import ValueCodec
 from raycons.runtime.serialization.unreadable import TolerantCodec

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from raycons.arguments import check_int
 from raycons.errors import ArchiveError, ClusterError, ClusterNotFound, RayconsError
 from raycons.features.api.arguments import (
     check_start,
@@ -35,7 +36,6 @@ from raycons.features.state_machine.stopping import take_last_snapshot
 from raycons.runtime.client.background import background
 from raycons.runtime.client.settings import ClientSettings
 from raycons.runtime.cluster import lifecycle
-from raycons.runtime.cluster.host_count import check_machines
 from raycons.runtime.cluster.joining import Connection, open_connection
 from raycons.runtime.cluster.lost_quorum import DataLostWarning
 from raycons.runtime.cluster.member_actors import MemberActors
@@ -76,7 +76,7 @@ def prepare_start(
     wish = parse_etcd_argument(etcd, settings)
     kept_in = check_archive(archive, settings.protocol)
     timeout, client = check_start(timeout, client)
-    machines = check_machines(machines)
+    machines = check_int("machines", machines, 1)
     check_name(name)
     return settings, partial(
         start_cluster,
@@ -185,7 +185,7 @@ def prepare_restore(
     check_not_in_worker(caller)
     chosen = restore_overrides(name, **overrides)
     timeout_s, _ = check_start(timeout, None)
-    machines = check_machines(machines)
+    machines = check_int("machines", machines, 1)
 
     async def restore() -> Connection:
         async with archives.as_backup(file, name, chosen.get("path"), progress) as backup:

@@ -4,13 +4,13 @@ import asyncio
 import contextlib
 from typing import Any
 
+from raycons.arguments import check_seconds
 from raycons.consensus.configuration import Configuration, Duty, Peer
 from raycons.errors import BadArgument, NoSuchMember, OutcomeUnknown, Unavailable
 from raycons.features.api.base import AsyncHandleBase
 from raycons.runtime.cluster.connection import wait_for_member
 from raycons.runtime.cluster.deadline import MARGIN_S, with_deadline
 from raycons.runtime.cluster.ray_connection.connecting import unwrap_ray_error
-from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.cluster.status import configuration_of
 from raycons.runtime.member.protocol import TransferLeadership
 from raycons.runtime.member.ray_support.killing import kill_process

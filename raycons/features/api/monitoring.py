@@ -2,6 +2,7 @@
 
 import asyncio
 
+from raycons.arguments import check_seconds
 from raycons.errors import Unavailable
 from raycons.features.api.base import AsyncHandleBase
 from raycons.features.api.members import find_supervisor
@@ -17,7 +18,6 @@ from raycons.runtime.cluster.member_statuses import collect_statuses, has_answer
 from raycons.runtime.cluster.naming import running_members
 from raycons.runtime.cluster.ray_connection.addresses import is_head_down
 from raycons.runtime.cluster.ray_connection.heads import HEAD_S, joined_head
-from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.cluster.status import (
     NO_MEMBER,
     ClusterStatus,

@@ -6,10 +6,10 @@ from urllib.parse import unquote, urlsplit
 
 import msgspec
 
+from raycons.arguments import check_choice, check_number
 from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument, Unsupported
 from raycons.features.buckets.addresses import SCHEMES, azure_spelling, has_credentials, is_in_cloud
-from raycons.util.numeric import real_number
 
 VARIABLE = "RAYCONS_ARCHIVE"
 MAX_LAG_S = 600.0
@@ -48,13 +48,11 @@ def check_archive(archive: object, protocol: str) -> ArchiveSettings | None:
     check_protocol(protocol)
     if not isinstance(archive, ArchiveSettings):
         return ArchiveSettings(address(archive))
-    lag_s, (least, most) = real_number(archive.max_lag), LAG_BOUNDS_S
-    if archive.max_lag is not None and (lag_s is None or not least <= lag_s <= most):
-        raise BadArgument(
-            f"archive.max_lag={archive.max_lag!r}: expected {least:.0f} to {most:.0f} seconds"
-        )
-    if not isinstance(archive.moved, bool):
-        raise BadArgument(f"archive.moved={archive.moved!r}: expected True or False")
+    lag_s, (least, most) = archive.max_lag, LAG_BOUNDS_S
+    if lag_s is not None:
+        expected = f"{least:.0f} to {most:.0f} seconds"
+        lag_s = check_number("archive.max_lag", lag_s, expected, least=least, most=most)
+    check_choice("archive.moved", archive.moved, (True, False))
     return ArchiveSettings(address(archive.url), lag_s, archive.moved)
 
 

@@ -27,6 +27,7 @@ from types import MappingProxyType
 from typing import Any, NoReturn, overload
 
 import raycons
+from raycons.arguments import check_int
 from raycons.errors import BadArgument
 from raycons.features.api.blocking import Cluster
 from raycons.features.autostart import NAMESPACE, ray_name
@@ -58,7 +59,6 @@ from raycons.runtime.serialization.classes import register_class
 from raycons.runtime.serialization.pickles import ByValue, dumps_by_value
 from raycons.util import thread_locks
 from raycons.util.formatting import brief
-from raycons.util.numeric import whole_number
 
 # Options of Ray actors that raycons sets itself.
 _OURS = frozenset(
@@ -464,10 +464,6 @@ def durable(kind: Any = None, /, *, version: int = 0, **options: Any) -> Any:
 def durable_class(kind: Any, version: int, options: dict[str, Any]) -> DurableClass[Any]:
     """Check the class, and wrap it."""
     check_class(kind)
-    number = whole_number(version)
-    if number is None or number < 0:
-        raise BadArgument(
-            f"version is {version!r}; expected a whole number that increases with each change"
-        )
+    number = check_int("version", version, hint="increase it with each change")
     register_class(kind)  # its name now belongs to the decorated class
     return DurableClass(kind, number, {}).options(**options)

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from raycons.arguments import check_seconds
 from raycons.errors import Unavailable
 from raycons.features.api.blocking import Cluster, connect
 from raycons.features.api.handle import AsyncCluster
@@ -25,7 +26,6 @@ from raycons.features.durable_actors.storage import (
     metadata_page,
 )
 from raycons.runtime.cluster.ray_connection.connecting import join_ray
-from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.member.ray_support.lookup import call_in_thread
 from raycons.util.tasks import wait_until
 

@@ -5,8 +5,8 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from raycons.arguments import check_int, check_number
 from raycons.errors import BadArgument
-from raycons.util.numeric import real_number, whole_number
 
 
 class EtcdSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,20 +45,22 @@ class EtcdSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 FILES = ("users", "certificate", "key", "client_authority")  # the fields that are paths
 MAX_TXN_OPS = 2000  # a deletion may take two of the state machine's steps
-_NUMBERS = {"port": whole_number, "max_txn_ops": whole_number, "progress_s": real_number}
 
 
 def check_etcd_settings(settings: EtcdSettings) -> EtcdSettings:
     """Return valid settings, with plain numbers; raises BadArgument."""
-    for name, convert in _NUMBERS.items():
-        if (number := convert(getattr(settings, name))) is not None:
-            settings = msgspec.structs.replace(settings, **{name: number})
+    settings = msgspec.structs.replace(
+        settings,
+        port=check_int("port", settings.port, 0, 65535),
+        max_txn_ops=check_int("max_txn_ops", settings.max_txn_ops, 1, MAX_TXN_OPS),
+        progress_s=check_number(
+            "progress_s", settings.progress_s, "0.1 seconds or more", least=0.1, below=1e9
+        ),
+    )
     try:
         msgspec.convert(msgspec.to_builtins(settings), EtcdSettings)
     except (TypeError, msgspec.ValidationError) as error:
         raise BadArgument(f"the settings for etcd's protocol: {error}") from None
-    if not 0 <= settings.port < 2**16:
-        raise BadArgument(f"port={settings.port}: expected 0 to 65535")
     for name in FILES:
         if getattr(settings, name) == "":  # as from a variable that the shell does not have
             raise BadArgument(f"{name}='': expected the path of a file")
@@ -66,10 +68,6 @@ def check_etcd_settings(settings: EtcdSettings) -> EtcdSettings:
         raise BadArgument("TLS needs both a certificate and its key")
     if settings.client_authority and not settings.certificate:
         raise BadArgument("client certificates need TLS: also provide a certificate and its key")
-    if not 1 <= settings.max_txn_ops <= MAX_TXN_OPS:
-        raise BadArgument(f"max_txn_ops={settings.max_txn_ops}: expected 1 to {MAX_TXN_OPS}")
-    if not 0.1 <= settings.progress_s < 1e9:
-        raise BadArgument(f"progress_s={settings.progress_s}: expected 0.1 seconds or more")
     for url in settings.advertise:
         if not _is_url(url):
             raise BadArgument(f"advertise={url!r}: expected a URL such as http://10.0.0.1:2379")

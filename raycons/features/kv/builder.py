@@ -1,10 +1,10 @@
 """Checks a caller's keys and values, and builds operations for the state machine from them."""
 
-import math
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
+from raycons.arguments import MAX_INT64, check_int, check_number
 from raycons.errors import BadArgument
 from raycons.features.kv.entries import Entry, Key
 from raycons.features.kv.internal_keys import around_internal, is_internal, skips_internal
@@ -19,14 +19,13 @@ from raycons.runtime.state_machines.kv import commands
 from raycons.runtime.state_machines.kv.coordination import Increment
 from raycons.runtime.state_machines.kv.keys import after_prefix
 from raycons.util.formatting import brief
-from raycons.util.numeric import real_number, whole_number
+from raycons.util.numeric import real_number
 
 _LEVELS: dict[str, ReadLevel | StalenessBound] = {
     "linearizable": ReadLevel.LINEARIZABLE,
     "session": SESSION,
     "stale": ReadLevel.STALE,
 }
-_NEWEST_REVISION = 2**63 - 1
 _NOW = 0  # the revision that stands for the current one
 
 
@@ -38,11 +37,7 @@ def read_level(level: Any, max_lag_s: float | None = None) -> ReadLevel | Stalen
         )
     if max_lag_s is None:
         return _LEVELS[level]
-    lag_s = real_number(max_lag_s)
-    if lag_s is None or not 0.0 < lag_s < math.inf:
-        raise BadArgument(
-            f"max_lag is {brief(max_lag_s)}; expected a positive number of seconds, or None"
-        )
+    lag_s = check_number("max_lag", max_lag_s, "seconds above 0, or None", above=0.0)
     if level == "stale":
         raise BadArgument("a stale read has no max_lag; omit level='stale' to limit the age")
     return StalenessBound(lag_s)
@@ -56,22 +51,6 @@ def timeout_seconds(timeout: Any, remedy: str = "a positive number of seconds") 
     if seconds is None or seconds < 0:
         raise BadArgument(f"timeout is {brief(timeout)}; expected {remedy}")
     return seconds
-
-
-def check_whole_number(name: str, value: Any, least: int = 0) -> int:
-    """A whole number of any type as an `int`: at least `least`, and one that fits a revision."""
-    if type(value) is int and least <= value <= _NEWEST_REVISION:
-        return value
-    number = whole_number(value)
-    if number is None:
-        is_fraction = math.isfinite(real_number(value) or math.inf)
-        remedy = ": round it, as with math.ceil" if is_fraction else ""
-        raise BadArgument(
-            f"{name} is {brief(value)}; expected a whole number of at least {least}{remedy}"
-        )
-    if not least <= number <= _NEWEST_REVISION:
-        raise BadArgument(f"{name} is {brief(value)}; it must be between {least} and 2**63 - 1")
-    return number
 
 
 @dataclass(frozen=True)
@@ -137,9 +116,7 @@ class OperationBuilder[V]:
                 f"add stores numbers as digits, which {self.codec.name} cannot decode; count with"
                 ' a handle without a codec, or with the codec "json"'
             )
-        number = whole_number(amount)
-        if number is None or abs(number) > _NEWEST_REVISION:
-            raise BadArgument(f"amount is {brief(amount)}; expected a whole number below 2**63")
+        number = check_int("amount", amount, -MAX_INT64, MAX_INT64)
         return Increment(self.writable_key(key), number)
 
     def delete(self, key: Key) -> commands.Delete:
@@ -167,7 +144,7 @@ class OperationBuilder[V]:
         return commands.CompareAndSwap(self.writable_key(key), expected, self.value(value))
 
     def get(self, key: Key, revision: int) -> commands.Range:
-        asked = revision if revision is _NOW else check_whole_number("revision", revision)
+        asked = revision if revision is _NOW else check_int("revision", revision, 0, MAX_INT64)
         return commands.Range(self.key(key), None, 0, asked)
 
     def range(
@@ -181,8 +158,8 @@ class OperationBuilder[V]:
         descending: bool,
     ) -> commands.Range:
         first, last = self.span(prefix, start, end)
-        limit = check_whole_number("limit", limit)
-        revision = check_whole_number("revision", revision)
+        limit = check_int("limit", limit, 0, MAX_INT64)
+        revision = check_int("revision", revision, 0, MAX_INT64)
         return commands.Range(
             first, last, limit, revision, keys_only=bool(keys_only), descending=bool(descending)
         )
@@ -198,7 +175,7 @@ class OperationBuilder[V]:
         descending: bool,
     ) -> RangePager:
         """Check the arguments, and build the queries for a range in pages of `page` entries."""
-        page = check_whole_number("page", page, 1)
+        page = check_int("page", page, 1, MAX_INT64)
         query = self.range(prefix, start, end, page, keys_only, revision, descending)
         return RangePager(query, skips_internal(query.key, query.end, prefix))
 

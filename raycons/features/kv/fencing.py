@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, Protocol
 import msgspec
 
 from raycons import errors
+from raycons.arguments import check_number
 from raycons.errors import BadArgument
 from raycons.runtime.client.requests import outcome
 from raycons.runtime.member.clock import boottime
@@ -20,7 +21,6 @@ from raycons.runtime.state_machines.kv.coordination import (
     PutAttached,
     WriteWithTtl,
 )
-from raycons.util.numeric import real_number
 from raycons.util.tasks import ignore_outcome, in_background
 
 Change = Increment | Append | CompareAndSwap
@@ -118,12 +118,8 @@ def with_ttl(change: Change, ttl: Any) -> Change | WriteWithTtl:
 
 
 def _microseconds(ttl: Any) -> int:
-    seconds = real_number(ttl)
-    if seconds is None or not 1e-3 <= seconds < 1e11:
-        raise BadArgument(
-            f"ttl is {ttl!r}; expected the number of seconds after which the key is deleted"
-        )
-    return round(seconds * 1e6)
+    expected = "the number of seconds after which the key is deleted"
+    return round(check_number("ttl", ttl, expected, least=1e-3, below=1e11) * 1e6)
 
 
 class LoopBound:

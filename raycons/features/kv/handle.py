@@ -13,13 +13,9 @@ from contextlib import suppress
 from math import inf
 from typing import Any, Literal, overload
 
+from raycons.arguments import MAX_INT64, check_int
 from raycons.errors import BadArgument, OutcomeUnknown, Unsupported
-from raycons.features.kv.builder import (
-    OperationBuilder,
-    check_whole_number,
-    read_level,
-    timeout_seconds,
-)
+from raycons.features.kv.builder import OperationBuilder, read_level, timeout_seconds
 from raycons.features.kv.deferred import should_defer, with_deleted_counts
 from raycons.features.kv.entries import Entries, Entry, Key, Outcome
 from raycons.features.kv.fencing import (
@@ -247,7 +243,7 @@ class AsyncKv[V]:
         Raises:
             FutureRevision: the revision does not exist yet.
         """
-        operation = commands.Compact(check_whole_number("revision", revision, 1))
+        operation = commands.Compact(check_int("revision", revision, 1, MAX_INT64))
         done = await self._client.submit(operation, timeout)
         return expect_result(done, commands.CompactDone).compacted
 
@@ -461,7 +457,7 @@ class AsyncKv[V]:
             Unavailable: the watch could not begin within the handle's default timeout.
         """
         span = self._builder.watch_bounds(prefix, key, start, end)
-        first = None if after is None else check_whole_number("after", after)
+        first = None if after is None else check_int("after", after, 0, MAX_INT64)
         watch = AsyncWatch(self._client, self._builder.codec, span, first, timeout)
         watch.holder, watch.skips_internal = self.holder, skips_internal(*span, prefix)
         return watch

@@ -19,7 +19,7 @@ from typing import Any, Self, cast
 from msgspec.structs import astuple
 
 from raycons import errors
-from raycons.errors import BadArgument
+from raycons.arguments import check_int, check_number
 from raycons.features.kv.builder import timeout_seconds
 from raycons.features.kv.fencing import HeldClaim, LoopBound, await_outcome
 from raycons.features.locks.callers import (
@@ -44,7 +44,6 @@ from raycons.runtime.client.not_picklable import (
 )
 from raycons.runtime.client.requests import outcome
 from raycons.runtime.state_machines.kv.coordination import ClaimsListed, ListClaims
-from raycons.util.numeric import real_number, whole_number
 
 EVERYTHING = 2**31  # the units that a writer takes of a read-write lock; a reader takes 1
 
@@ -353,11 +352,7 @@ def lock_claim_request(
 ) -> ClaimRequest:
     """The claim for a lock of this kind; each kind has its own namespace."""
     label = label_of(kind, name)
-    count = whole_number(capacity)
-    if count is None or not 0 < count <= EVERYTHING:
-        raise BadArgument(
-            f"capacity is {capacity!r}; expected a whole number from 1 to {EVERYTHING}"
-        )
+    count = check_int("capacity", capacity, 1, EVERYTHING)
     return ClaimRequest(label, units, count, at_most_s=checked_at_most(kind, at_most))
 
 
@@ -370,13 +365,8 @@ def checked_at_most(kind: str, at_most: Any) -> float:
     """A valid time limit in seconds; 0.0: no limit."""
     if at_most is None:
         return 0.0
-    seconds = real_number(at_most)
-    if seconds is None or not 0 < seconds < 1e9:
-        raise BadArgument(
-            f"at_most is {at_most!r}; expected the number of seconds after which the {kind} is "
-            "taken away from a stuck holder, or None for no limit"
-        )
-    return seconds
+    expected = f"the seconds after which a stuck holder loses the {kind}, or None for no limit"
+    return check_number("at_most", at_most, expected, above=0.0, below=1e9)
 
 
 class AsyncRwLock:

@@ -7,6 +7,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from raycons import errors
+from raycons.arguments import check_seconds
 from raycons.errors import BadArgument
 from raycons.features.kv.builder import timeout_seconds
 from raycons.features.kv.fencing import LoopBound, await_outcome
@@ -14,7 +15,6 @@ from raycons.runtime.client.claims.acquiring import resolve
 from raycons.runtime.client.claims.leases import ClientLease, LeaseKeeper
 from raycons.runtime.client.not_picklable import NotPicklable
 from raycons.runtime.client.requests import outcome
-from raycons.runtime.cluster.settings import check_seconds
 
 
 class AsyncLease(NotPicklable, LoopBound):

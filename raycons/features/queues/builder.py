@@ -5,6 +5,7 @@ import traceback
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Protocol
 
+from raycons.arguments import MAX_INT64, check_int, check_number
 from raycons.errors import BadArgument
 from raycons.features.kv.builder import timeout_seconds
 from raycons.features.locks.handles import checked_at_most, label_of
@@ -25,7 +26,7 @@ from raycons.runtime.state_machines.kv.queues.messages import (
 )
 from raycons.util.formatting import brief, shortened
 from raycons.util.masking import masked
-from raycons.util.numeric import real_number, whole_number
+from raycons.util.numeric import whole_number
 
 KEEP_S = 3600.0  # how long the result of an item is kept, unless the queue's handle says otherwise
 
@@ -63,7 +64,7 @@ class QueueOperationBuilder[V]:
         self.at_most_s = checked_at_most("item", at_most)
         self.codec = codec
         self.cluster = cluster
-        self.keep_us = microseconds("keep", keep, "for which results are kept")
+        self.keep_us = microseconds("keep", keep, "0 or more seconds for which results are kept")
         self.sharing = Sharing.NOTHING  # `work` sets it in its copy; see `ItemClaim.of`
         self._settings = settings
 
@@ -80,16 +81,11 @@ class QueueOperationBuilder[V]:
         self, priority: Any, after: Any, expires: Any, *, kept: bool = True
     ) -> EnqueueOptions:
         """The terms of an item; `kept`: whether anybody can ask for its result."""
-        whole = whole_number(priority)
-        if whole is None or abs(whole) > MAX_PRIORITY:
-            raise BadArgument(
-                f"priority is {brief(priority)}; expected a whole number from -{MAX_PRIORITY} to "
-                f"{MAX_PRIORITY}: higher priorities go first"
-            )
-        after_us = microseconds("after", after, "until the item is free")
+        whole = check_int("priority", priority, -MAX_PRIORITY, MAX_PRIORITY, "higher goes first")
+        after_us = microseconds("after", after, "0 or more seconds until the item is free")
         expires_us = 0
         if expires is not None:
-            expires_us = microseconds("expires", expires, "until the item expires")
+            expires_us = microseconds("expires", expires, "0 or more seconds until it expires")
             if expires_us <= after_us:
                 raise BadArgument(
                     f"expires is {expires!r}, so the item would expire before anybody can take "
@@ -143,22 +139,9 @@ class QueueOperationBuilder[V]:
         return encode_within(self.codec, value, self._settings.max_value_bytes)
 
 
-def checked_count(name: str, count: Any) -> int:
-    """The number of items to take at once, given as argument `name`; raises BadArgument."""
-    whole = whole_number(count)
-    if whole is None or not 0 < whole <= MAX_ITEMS:
-        raise BadArgument(f"{name} is {count!r}; expected a whole number from 1 to {MAX_ITEMS}")
-    return whole
-
-
 def checked_attempts(attempts: Any) -> int:
     """The argument `attempts` of a queue or a map; 0: no limit. Raises BadArgument."""
-    count = whole_number(attempts)
-    if count is None or not 0 <= count < 2**63:
-        raise BadArgument(
-            f"attempts is {attempts!r}; expected the number of attempts, or 0 for no limit"
-        )
-    return count
+    return check_int("attempts", attempts, 0, MAX_INT64, "0 means no limit")
 
 
 def checked_delays_us(delay: Any) -> tuple[int, ...]:
@@ -170,15 +153,12 @@ def checked_delays_us(delay: Any) -> tuple[int, ...]:
             f"there are {len(delays)} delays; expected at most {MAX_DELAYS}, and the last one "
             "repeats"
         )
-    return tuple(microseconds("delay", each, "between two attempts") for each in delays)
+    return tuple(microseconds("delay", each, "0 or more seconds") for each in delays)
 
 
-def microseconds(name: str, seconds: Any, meaning: str) -> int:
+def microseconds(name: str, seconds: Any, expected: str) -> int:
     """A span of time that the user gave as argument `name`; raises BadArgument."""
-    number = real_number(seconds)
-    if number is None or not 0 <= number <= MAX_US // 10**6:
-        raise BadArgument(f"{name} is {brief(seconds)}; expected the seconds {meaning}, 0 or more")
-    return round(number * 1e6)
+    return round(check_number(name, seconds, expected, most=MAX_US // 10**6) * 1e6)
 
 
 def checked_timeout(timeout: Any) -> float | None:

@@ -5,6 +5,7 @@ from datetime import timedelta
 from typing import Any
 
 from raycons import errors
+from raycons.arguments import check_int
 from raycons.features.queues import listings
 from raycons.features.queues.builder import HasItemId, QueueOperationBuilder, item_id_of
 from raycons.features.queues.items import AsyncItem, AsyncItems, ItemSource, take
@@ -40,7 +41,6 @@ from raycons.runtime.state_machines.kv.queues.messages import (
 )
 from raycons.util.error_groups import ErrorGroup, grouped
 from raycons.util.formatting import DISPLAY_S, brief, html_table
-from raycons.util.numeric import whole_number
 
 
 class AsyncQueue[V]:
@@ -403,11 +403,7 @@ async def schedules(
     client: AsyncClient, timeout: float | None = None, skip: int = 0, limit: int = 0
 ) -> list[Schedule]:
     """The schedules of all queues; see `cluster.schedules`."""
-    first, rows = whole_number(skip), page_limit(limit)
-    if first is None or first < 0:
-        raise errors.BadArgument(
-            f"skip is {brief(skip)}; expected a number of schedules, 0 or more"
-        )
+    first, rows = check_int("skip", skip), page_limit(limit)
     listing: SchedulesListed = await client.ask(ListSchedules(), timeout)
     return [_schedule(each) for each in listing.schedules[first:][: rows or None]]
 

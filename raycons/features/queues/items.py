@@ -11,9 +11,10 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, overload
 
 from raycons import errors
+from raycons.arguments import check_int
 from raycons.errors import BadArgument
 from raycons.features.kv.fencing import HeldClaim, LoopBound
-from raycons.features.queues.builder import QueueOperationBuilder, checked_count, checked_timeout
+from raycons.features.queues.builder import QueueOperationBuilder, checked_timeout
 from raycons.features.queues.claims import DECLINED, DONE, FAILED, ItemClaim, ItemDisposition
 from raycons.features.queues.finishing import (
     await_finish,
@@ -33,6 +34,7 @@ from raycons.runtime.client.not_picklable import NotPicklable
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.member.clock import boottime
 from raycons.runtime.serialization.codecs import ValueCodec
+from raycons.runtime.state_machines.kv.queues.messages import MAX_ITEMS
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -330,7 +332,7 @@ async def take[V](
     first: ItemClaim | None = None,
 ) -> list[AsyncItem[V]]:
     """Take 1 to `most` items; see `AsyncQueue.take_many`. A thread may have sent `first`."""
-    timeout, most = checked_timeout(timeout), checked_count("most", most)
+    timeout, most = checked_timeout(timeout), check_int("most", most, 1, MAX_ITEMS)
     claim_session, builder = source.client.coordinator.claim_session, source.builder
     first = first or builder.take(most, waits=blocking and timeout != 0)
     if not await acquiring.acquire(claim_session, first, builder.name, timeout):

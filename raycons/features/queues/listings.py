@@ -9,6 +9,7 @@ from contextlib import aclosing
 from typing import Any, NamedTuple
 
 from raycons import errors
+from raycons.arguments import check_int
 from raycons.features.queues.builder import HasItemId, item_id_of
 from raycons.runtime.client.calling_thread import in_calling_thread
 from raycons.runtime.client.names import decode_name
@@ -29,7 +30,6 @@ from raycons.runtime.state_machines.kv.queues.messages import (
     RetryOrDiscard,
 )
 from raycons.util.error_groups import group_id
-from raycons.util.numeric import whole_number
 
 _MAX_MOVED = 256  # failed items per log entry, as in `RetryOrDiscardAll`: their values may be large
 
@@ -179,9 +179,7 @@ async def retry_or_discard(
 
 async def first_of(items: AsyncGenerator[ItemRow], limit: int) -> list[ItemRow]:
     """The first `limit` items of a listing; 0: all."""
-    most = whole_number(limit)
-    if most is None or most < 0:
-        raise errors.BadArgument(f"limit is {limit!r}; expected a number of items, or 0 for all")
+    most = check_int("limit", limit, hint="0 means all")
     found: list[ItemRow] = []
     async with aclosing(items):
         async for item in items:

@@ -13,6 +13,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
+from raycons.arguments import check_choice
 from raycons.errors import BadArgument
 from raycons.features.queues import cron
 from raycons.runtime.state_machines.kv.queues.messages import MAX_ITEMS
@@ -63,8 +64,7 @@ class ScheduleRule(msgspec.Struct, frozen=True):
     @classmethod
     def of(cls, when: Any, zone: Any, missed: Any) -> ScheduleRule:
         """The rule for the arguments of `every`; raises BadArgument."""
-        if missed not in get_args(Missed):
-            raise BadArgument(f'missed is {brief(missed)}; expected "latest", "all" or "skip"')
+        check_choice("missed", missed, get_args(Missed))
         zone = str(zone) if isinstance(zone, tzinfo) else zone
         if isinstance(when, str):
             return cls._of_expression(" ".join(when.split()), zone, missed)

@@ -4,7 +4,7 @@ from typing import Literal
 
 import msgspec
 
-from raycons.errors import BadArgument
+from raycons.arguments import check_choice
 from raycons.features.queues.listings import queue_name
 from raycons.runtime.client.claims.lease_manager import owner_of
 from raycons.runtime.client.names import text_bytes
@@ -19,7 +19,6 @@ from raycons.runtime.state_machines.kv.stats.messages import (
     QueuesListed,
 )
 from raycons.util.error_groups import ErrorGroup
-from raycons.util.formatting import brief
 
 Which = Literal["all", "failed", "idle", "retrying"]
 
@@ -67,8 +66,7 @@ async def queue_page(
     client: AsyncClient, start: str, limit: int, only: Which, timeout: float | None
 ) -> QueuePage:
     """See `AsyncCluster.queue_stats`."""
-    if only not in ("all", "failed", "idle", "retrying"):
-        raise BadArgument(f'only is {brief(only)}; expected "all", "failed", "idle" or "retrying"')
+    check_choice("only", only, ("all", "failed", "idle", "retrying"))
     first = b"queue/" + text_bytes("start", start)
     if only == "retrying":
         asked = ListQueues(first, page_limit(limit), is_retrying=True)

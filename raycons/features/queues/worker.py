@@ -19,13 +19,9 @@ from functools import partial
 from typing import Any
 
 from raycons import errors
+from raycons.arguments import check_int
 from raycons.features.queues import listings
-from raycons.features.queues.builder import (
-    QueueOperationBuilder,
-    checked_count,
-    checked_timeout,
-    error_text,
-)
+from raycons.features.queues.builder import QueueOperationBuilder, checked_timeout, error_text
 from raycons.features.queues.claims import DECLINED, DONE, ItemClaim, ItemDisposition
 from raycons.features.queues.direct import take_directly, withdraw
 from raycons.features.queues.extending import ClaimExtender
@@ -47,9 +43,7 @@ from raycons.runtime.state_machines.kv.queues.attempts import (
     may_repeat_call,
     sharing_of,
 )
-from raycons.runtime.state_machines.kv.queues.messages import ItemState
-from raycons.util.formatting import brief
-from raycons.util.numeric import whole_number
+from raycons.runtime.state_machines.kv.queues.messages import MAX_ITEMS, ItemState
 
 # Items pass as bytes, so that errors of the codec are distinct from those of the cluster.
 Items = Sequence[AsyncItem[bytes]]
@@ -72,17 +66,12 @@ class QueueWorker[V]:
         concurrency: Any,
         batch_size: Any,
     ) -> None:
-        count = whole_number(concurrency)
-        if count is None or not 0 < count <= MAX_CONCURRENCY:
-            raise errors.BadArgument(
-                f"concurrency is {brief(concurrency)}; expected the number of concurrent calls, "
-                f"from 1 to {MAX_CONCURRENCY}"
-            )
+        count = check_int("concurrency", concurrency, 1, MAX_CONCURRENCY)
         self.caller = Caller(function, "a queue's worker")
         self.done = 0
         self.builder = builder
         self.is_batched = batch_size is not None
-        self.most = checked_count("batch_size", batch_size) if self.is_batched else 1
+        self.most = check_int("batch_size", batch_size, 1, MAX_ITEMS) if self.is_batched else 1
         self.slots = [WorkerSlot(self) for _ in range(count)]
         self.is_stopping = False
         self.is_serial = False  # whether the next call must run alone

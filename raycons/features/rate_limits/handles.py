@@ -12,8 +12,9 @@ import math
 from functools import lru_cache
 from typing import Any, Self, overload
 
+from raycons.arguments import MAX_INT64, check_int, check_number
 from raycons.errors import BadArgument, NotApplied, Unsupported
-from raycons.features.kv.builder import check_whole_number, timeout_seconds
+from raycons.features.kv.builder import timeout_seconds
 from raycons.features.rate_limits.loans import PermitPools, PermitRequest, RateLimitSpec
 from raycons.features.rate_limits.permit_pool import PermitReceipt
 from raycons.runtime.client.blocking import BlockingClient, inherit_docstrings
@@ -25,8 +26,6 @@ from raycons.runtime.state_machines.kv.rate_limits.messages import (
     MAX_WINDOW_US,
     RateRule,
 )
-from raycons.util.formatting import brief
-from raycons.util.numeric import real_number
 
 MAX_NAME_BYTES = 1024
 
@@ -49,7 +48,7 @@ class _Limiter[C]:
 
     def _check_arguments(self, n: int, blocking: bool, timeout: float | None) -> PermitRequest:
         """The arguments of a call; raises BadArgument."""
-        n = check_whole_number("n", n)
+        n = check_int("n", n, 0, MAX_INT64)
         if n > self._burst:
             raise BadArgument(
                 f"{n} permits of {self.name!r} are never available at once, only {self._burst}; "
@@ -183,9 +182,7 @@ class _Reservation[C](NotPicklable):
         return self._permits
 
     async def _correct(self, limits: PermitPools, n: int, timeout: float | None) -> None:
-        n, timeout = check_whole_number("n", n), timeout_seconds(timeout)
-        if n > MAX_PERMITS:
-            raise BadArgument(f"n is {n}; expected at most {MAX_PERMITS:,} permits")
+        n, timeout = check_int("n", n, 0, MAX_PERMITS), timeout_seconds(timeout)
         added, removed = max(0, n - self._permits), max(0, self._permits - n)
         if not (added or removed):
             return
@@ -317,15 +314,11 @@ def rate_limit_spec(name: str, limit: int, per: float, burst: int | None) -> Rat
 def _build_spec(name: str, limit: int, per: float, burst: int | None) -> RateLimitSpec:
     data = name_bytes("a limiter", name)
     check_length(name, len(data), MAX_NAME_BYTES)
-    limit, per_s = check_whole_number("limit", limit, 1), real_number(per)
-    if limit > MAX_PERMITS:
-        raise BadArgument(f"limit is {limit}; expected at most {MAX_PERMITS:,} permits")
-    if per_s is None or not 0 < per_s <= MAX_WINDOW_US / 1e6:
-        raise BadArgument(
-            f"per is {brief(per)}; expected the window length in seconds, up to ten years"
-        )
+    limit = check_int("limit", limit, 1, MAX_PERMITS)
+    expected = "the window length in seconds, up to ten years"
+    per_s = check_number("per", per, expected, above=0.0, most=MAX_WINDOW_US / 1e6)
     rule = RateRule(limit, math.ceil(per_s * 1e6))
-    burst = limit if burst is None else check_whole_number("burst", burst, 1)
+    burst = limit if burst is None else check_int("burst", burst, 1, MAX_INT64)
     if burst == limit:
         return RateLimitSpec(data, (rule,))
     if burst > limit:

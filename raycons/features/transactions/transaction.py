@@ -20,6 +20,7 @@ from typing import Any, Self
 
 import psycopg
 
+from raycons.arguments import check_seconds
 from raycons.consensus.commitment.names import check_participant
 from raycons.errors import BadArgument, Closed, ClusterLost, CommitUnfinished, RayconsError
 from raycons.features.api.blocking import Cluster, connect
@@ -55,7 +56,6 @@ from raycons.features.transactions.sessions import (
     unidentified,
 )
 from raycons.runtime.client.shell import AsyncClient
-from raycons.runtime.cluster.settings import check_seconds
 from raycons.util import thread_locks
 
 FIRST_ANSWER_S = 5.0  # after that, a new connection has reached a member, or there is none

@@ -16,6 +16,7 @@ from typing import Any
 import ray
 from rich.console import Console
 
+from raycons.arguments import check_int
 from raycons.errors import BadArgument, Unavailable
 from raycons.lab.bench.suite.progress import ShowStep, progress_bar
 from raycons.lab.checking.contract import Counterexample, Run, Search
@@ -23,7 +24,6 @@ from raycons.lab.checking.nodes.faults import check_switch
 from raycons.lab.checking.nodes.search import NodeSearch
 from raycons.lab.checking.result import MAX_VIOLATIONS, CheckResult
 from raycons.lab.checking.variant_search import VariantSearch
-from raycons.lab.experiments.spec import check_count
 from raycons.lab.nodes.host import is_node_class
 from raycons.lab.variants.runner import pickle_with_class
 from raycons.runtime.client.background import background
@@ -87,12 +87,12 @@ def check(
         NodeError: a `Node` used its interface incorrectly or caused a storm of messages, or a
             predicate returned no truth value or raised an exception other than AssertionError.
     """
-    first_seed = check_count("first_seed", first_seed)
-    parallel = check_count("parallel", parallel, least=1)
+    first_seed = check_int("first_seed", first_seed)
+    parallel = check_int("parallel", parallel, least=1)
     if "backend" in options or "seed" in options:
         raise BadArgument("check always simulates its own seeds: leave out backend= and seed=")
     search = _search_for(protocol, options)
-    count = search.default_seeds if seeds is None else check_count("seeds", seeds, least=1)
+    count = search.default_seeds if seeds is None else check_int("seeds", seeds, least=1)
     result = CheckResult(strict=check_switch("strict", strict))
     try:
         while not _collect(search, range(first_seed, first_seed + count), parallel, result):

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self, cast
 
+from raycons.arguments import check_choice, check_int
 from raycons.charts.events import Kind
 from raycons.config import RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem, ReplicaId
@@ -22,7 +23,6 @@ from raycons.lab.experiments.results import ObservedCluster
 from raycons.lab.experiments.simulated import SimulatedBackend
 from raycons.lab.experiments.spec import (
     ExperimentSpec,
-    check_count,
     experiment_spec,
     experiment_workload,
     member_name,
@@ -169,7 +169,7 @@ class Experiment(ObservedCluster):
             "raft": None if raft is None else parse_raft(raft),
             "pre_vote": pre_vote,
         }
-        seed, hosts = check_count("seed", seed), check_count("hosts", hosts, least=1)
+        seed, hosts = check_int("seed", seed), check_int("hosts", hosts, least=1)
         load: dict[str, Any] = {
             "clients": list(clients) if is_list(clients) else clients,
             "connections": connections,
@@ -190,8 +190,7 @@ class Experiment(ObservedCluster):
         leader_id = None if leader is None else spec.places.leader(leader, _possible_leaders(spec))
         self._moved = {id: id for id in spec.duties}  # whose place each member has taken
         self._prepare(workload)
-        if backend not in ("simulated", "ray"):
-            raise BadArgument(f'backend={backend!r}: expected "simulated" or "ray"')
+        check_choice("backend", backend, ("simulated", "ray"))
         arguments = {"protocol": spec.name, "backend": backend, "hosts": hosts, **cluster, **load}
         arguments |= {"connections": len(workload.locations), "read_share": workload.read_share}
         arguments |= {"replicas": None if roles else len(spec.duties), "rtt_ms": _round_trips(spec)}

@@ -3,16 +3,22 @@
 from collections.abc import Callable, Collection, Iterable
 from typing import Literal, TypeGuard, cast
 
+from raycons.arguments import (
+    check_choice,
+    check_int,
+    check_milliseconds,
+    check_seconds,
+    check_share,
+)
 from raycons.charts.events import Event, Kind
 from raycons.consensus.quorum import ReplicaId
-from raycons.errors import BadArgument, Closed, Unavailable, Unsupported
+from raycons.errors import Closed, Unavailable, Unsupported
 from raycons.lab.experiments.contract import Backend, BuiltInBackend, ImpossibleStep
 from raycons.lab.experiments.membership import MembershipChange
-from raycons.lab.experiments.spec import ExperimentSpec, check_count, check_share, member_name
+from raycons.lab.experiments.spec import ExperimentSpec, member_name
 from raycons.lab.experiments.steps import Change, InjectedFault
 from raycons.lab.simulation.environment.network import split
-from raycons.lab.variants.links import Link, Links, check_milliseconds
-from raycons.runtime.cluster.settings import check_seconds
+from raycons.lab.variants.links import Link, Links
 from raycons.runtime.member.monitoring.trace_recorder import member_label, separate_roles
 from raycons.trace.links import link_events
 
@@ -116,8 +122,7 @@ class ScriptedCluster:
             "election": lambda: backend.leadership().term > term,
             "commit": lambda: backend.commit_index() > commit,
         }
-        if event not in tuple(conditions):
-            raise BadArgument(f'event={event!r}: expected "election" or "commit"')
+        check_choice("event", event, conditions)
         if not self._run(check_seconds("timeout", timeout), conditions[event]):
             raise Unavailable.timed_out(f"no {event} succeeded within {timeout:g} s")
 
@@ -135,7 +140,7 @@ class ScriptedCluster:
         With `lose_writes`, each disk also loses that many of its last synced writes, but none from
         before the member's last start. This is only available in a simulation.
         """
-        lost = check_count("lose_writes", lose_writes)
+        lost = check_int("lose_writes", lose_writes)
         ids = self._select("kill", members, self._others(self._backend.down))
         note = f", losing {lost} synced write{'s' * (lost > 1)}" if lost else ""
         self._apply("kill", ids, lambda id: self._backend.kill(id, lost), note)

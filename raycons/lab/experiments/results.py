@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from msgspec.structs import replace
 
+from raycons.arguments import check_milliseconds, check_seconds
 from raycons.charts.events import Kind, ordered
 from raycons.charts.saving import PICTURE_FORMATS, save_picture
 from raycons.errors import BadArgument
@@ -36,10 +37,8 @@ from raycons.lab.experiments.steps import Change, InjectedFault
 from raycons.lab.experiments.tables import frame, term_value
 from raycons.lab.experiments.verdict import Verdict, judge
 from raycons.lab.nodes.agreement import rival_leader_remarks
-from raycons.lab.variants.links import check_milliseconds
 from raycons.lab.variants.places import share_connections
 from raycons.lab.variants.runner import MessageCounts
-from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.member.monitoring.message_text import format_term
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.trace.page import standalone

@@ -9,6 +9,13 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from raycons.arguments import (
+    check_choice,
+    check_int,
+    check_milliseconds,
+    check_seconds,
+    check_share,
+)
 from raycons.config import WITH_A_LOG, RaftSettings, Roles
 from raycons.consensus.configuration import Duty, duties
 from raycons.consensus.quorum import ReplicaId
@@ -20,15 +27,7 @@ from raycons.lab.experiments.workload import Workload
 from raycons.lab.nodes.host import check_class, client_operations, is_node_class
 from raycons.lab.nodes.inspection import announces
 from raycons.lab.nodes.node import Node
-from raycons.lab.variants.links import (
-    Link,
-    Links,
-    RoundTrips,
-    Table,
-    check_milliseconds,
-    matching_labels,
-    table_size,
-)
+from raycons.lab.variants.links import Link, Links, RoundTrips, Table, matching_labels, table_size
 from raycons.lab.variants.places import (
     REMOTE,
     Locations,
@@ -39,7 +38,7 @@ from raycons.lab.variants.places import (
 )
 from raycons.lab.variants.replicas import replica_factory
 from raycons.lab.variants.rules import Rules, check_variant
-from raycons.runtime.cluster.settings import ClusterSettings, check_numbers, check_seconds
+from raycons.runtime.cluster.settings import ClusterSettings, check_numbers
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.runtime.member.protocols import MakeReplica
 from raycons.util.numeric import real_number, whole_number
@@ -175,7 +174,7 @@ def experiment_workload(
     """The clients for these arguments. Raises BadArgument."""
     weights = spec.places.weights(locations)
     homes = _spread(weights, clients) if weights else _homes(spec.places, clients)
-    count = None if connections is None else check_count("connections", connections, 1)
+    count = None if connections is None else check_int("connections", connections, 1)
     count = connections_for(len(weights), len(homes), count) if weights else count
     per_second = real_number(rate)
     if rate is not None and not (per_second and 0 < per_second <= MAX_RATE and homes):
@@ -183,8 +182,7 @@ def experiment_workload(
             f"rate={rate!r}: expected operations per second, above 0 and up to {MAX_RATE:,}, and "
             "at least one client"
         )
-    if read_level not in tuple(LEVELS):
-        raise BadArgument(f"read_level={read_level!r}: expected one of {', '.join(LEVELS)}")
+    check_choice("read_level", read_level, LEVELS)
     if keys is not None and conflicts is not None:
         raise BadArgument("keys= and conflicts= both choose the clients' keys: pass only one")
     write = "cas" if rate is None and keys is None and conflicts is None else "put"
@@ -218,7 +216,7 @@ def experiment_workload(
         homes=homes,
         connections=count,
         rate=per_second,
-        keys=None if keys is None else check_count("keys", keys, 1),
+        keys=None if keys is None else check_int("keys", keys, 1),
         conflicts=None if conflicts is None else check_share("conflicts", conflicts),
         write=write,
         has_sessions=spec.node is None,
@@ -246,7 +244,7 @@ def _check_calls(
 def _homes(places: Places, clients: object) -> list[ReplicaId]:
     """The home of each client, or 0."""
     if not isinstance(clients, list):
-        return [0] * check_count("clients", 1 if clients is None else clients)
+        return [0] * check_int("clients", 1 if clients is None else clients)
     found = [places.find(each) for each in clients]
     if not all(found):
         names = dict.fromkeys(
@@ -267,7 +265,7 @@ def _spread(weights: Mapping[ReplicaId, float], clients: object) -> list[Replica
         clients = round(sum(shares)) if is_count else max(MAX_DEFAULT_CLIENTS, len(homes))
     elif isinstance(clients, list):
         raise BadArgument("locations= and a list of clients= both place the clients: pass only one")
-    return [homes[turn] for turn in take_turns(shares, check_count("clients", clients))]
+    return [homes[turn] for turn in take_turns(shares, check_int("clients", clients))]
 
 
 def member_name(member: object, labels: Mapping[ReplicaId, str]) -> str:
@@ -334,19 +332,3 @@ def wide_area_timeout_ms(raft: RaftSettings | None, rtt_ms: RoundTrips) -> float
         return None
     timeout_ms = 100 * math.ceil(TIMEOUT_ROUND_TRIPS * max(map(max, Table.read(rtt_ms))) / 100)
     return timeout_ms if timeout_ms > 1e3 * usual_s else None
-
-
-def check_count(name: str, value: object, least: int = 0) -> int:
-    """Return a valid count as an `int`. Raises BadArgument, with its name."""
-    number = whole_number(value)
-    if number is None or number < least:
-        raise BadArgument(f"{name}={value!r}: expected a whole number, {least} or more")
-    return number
-
-
-def check_share(name: str, value: object) -> float:
-    """Return a valid fraction as a `float`. Raises BadArgument, with its name."""
-    number = real_number(value)
-    if number is None or not 0 <= number <= 1:
-        raise BadArgument(f"{name}={value!r}: expected a number from 0 to 1")
-    return number

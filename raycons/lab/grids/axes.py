@@ -3,7 +3,6 @@
 # ruff: noqa: RUF009  `_axis` returns a field
 
 import json
-import math
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, fields
 from enum import Flag, auto
@@ -12,6 +11,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
 
+from raycons.arguments import check_choice, check_int, check_milliseconds, check_number, check_share
 from raycons.config import PROTOCOLS, MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.consensus.shapes import shape_of
@@ -25,7 +25,7 @@ from raycons.lab.bench.suite.setups import RoundTrips
 from raycons.lab.experiments.calls import LEVELS
 from raycons.lab.experiments.spec import parse_raft, parse_roles
 from raycons.lab.nodes.host import check_class, is_node_class
-from raycons.lab.variants.links import Table, check_milliseconds, read_pairs, table_size
+from raycons.lab.variants.links import Table, read_pairs, table_size
 from raycons.lab.variants.places import parse_members
 from raycons.lab.variants.rules import check_variant
 from raycons.util.formatting import brief
@@ -33,7 +33,7 @@ from raycons.util.numeric import real_number, whole_number
 
 EACH = "each"  # for `leader` and `down`: a case for each member, or for each of their places
 
-Parse = Callable[[Any], Any]  # returns a plain, hashable value; a ValueError says what it expects
+Parse = Callable[[str, Any], Any]  # takes the name and a value; returns a plain, hashable value
 Parameters = dict[str, str | int | float]  # as in `Case`
 Label = Callable[[str, Any], Parameters]  # takes the name of an axis, and its value
 
@@ -85,33 +85,9 @@ def axis_values(name: str, given: object) -> list[Any]:
         listed = [listed]
     is_optional = axis.optional or axis.default is None
     values = (
-        None if is_optional and one in (None, "none") else checked(name, one, axis.parse)
-        for one in listed
+        None if is_optional and one in (None, "none") else axis.parse(name, one) for one in listed
     )
     return list(dict.fromkeys(values))
-
-
-def checked(name: str, value: object, parse: Parse) -> Any:
-    """Parse one value. Raises BadArgument, with the name."""
-    try:
-        return parse(value)
-    except BadArgument:
-        raise
-    except ValueError as error:
-        raise BadArgument(f"{name}={brief(value)}: expected {error}") from None
-
-
-def integer(least: int, most: float = math.inf) -> Parse:
-    """Accept whole numbers in this range."""
-
-    def parse(value: Any) -> int:
-        number = whole_number(value)
-        if number is None or not least <= number <= most:
-            limits = f"of {least} or more" if most == math.inf else f"from {least} to {most}"
-            raise ValueError(f"a whole number {limits}")
-        return number
-
-    return parse
 
 
 def _as_lists(value: Any, *, keep_labels: bool) -> Any:
@@ -140,66 +116,62 @@ def _has_depth(value: object, depth: int) -> bool:
 def one_of(*choices: str) -> Parse:
     """Accept these names."""
 
-    def parse(value: Any) -> str:
-        if value not in choices:
-            raise ValueError(" or ".join(map(repr, choices)))
+    def parse(name: str, value: Any) -> str:
+        check_choice(name, value, choices)
         return str(value)
 
     return parse
 
 
-def _protocol(value: Any) -> Any:
+def _count(name: str, value: Any) -> int:
+    return check_int(name, value, least=1)
+
+
+def _protocol(_: str, value: Any) -> Any:
     if is_node_class(value):
         check_class(value)
         return value
     return value if value in PROTOCOLS else check_variant(value)
 
 
-def _quorums(value: Any) -> Any:
+def _quorums(_: str, value: Any) -> Any:
     if not isinstance(value, str):  # text may depend on the number of members
         shape_of(value)
     return value
 
 
-def _share(value: Any) -> float:
-    share = real_number(value)
-    if share is None or not 0 <= share <= 1:
-        raise ValueError("a fraction from 0 to 1")
-    return round(share, 6)
+def _share(name: str, value: Any) -> float:
+    return round(check_share(name, value), 6)
 
 
-def _rate(value: Any) -> float | str:
+def _rate(name: str, value: Any) -> float | str:
     if value == AUTO:
         return AUTO
-    rate = real_number(value)
-    if rate is None or not 1 <= rate <= MAX_OPERATIONS_PER_SECOND:
-        raise ValueError(
-            f"operations per second, from 1 to {MAX_OPERATIONS_PER_SECOND}, or {AUTO!r}"
-        )
-    return rate
+    expected = f"operations per second, from 1 to {MAX_OPERATIONS_PER_SECOND}, or {AUTO!r}"
+    return check_number(name, value, expected, least=1, most=MAX_OPERATIONS_PER_SECOND)
 
 
-def _round_trips(value: Any) -> RoundTrips:
-    return check_milliseconds("rtt_ms", value) if table_size(value) is None else Table.read(value)
+def _round_trips(name: str, value: Any) -> RoundTrips:
+    return check_milliseconds(name, value) if table_size(value) is None else Table.read(value)
 
 
-def _member(value: Any) -> int | str:
+def _member(name: str, value: Any) -> int | str:
     member = str(value) if isinstance(value, str) else whole_number(value)
     if member is None:
-        raise ValueError(f"a member's number, from 1, a label in rtt_ms, or {EACH!r}")
+        raise BadArgument(
+            f"{name}={brief(value)}: expected a member's number, from 1, a label in rtt_ms, or "
+            f"{EACH!r}"
+        )
     return member
 
 
-def _duration(value: Any) -> float:
-    duration_ms = real_number(value)
-    if duration_ms is None or not 0 < duration_ms < math.inf:
-        raise ValueError("a positive number of milliseconds")
-    return duration_ms
+def _duration(name: str, value: Any) -> float:
+    return check_number(name, value, "a positive number of milliseconds", above=0)
 
 
-def _switch(value: Any) -> bool:
+def _switch(name: str, value: Any) -> bool:
     if value not in (True, False):
-        raise ValueError("True or False")
+        raise BadArgument(f"{name}={brief(value)}: expected True or False")
     return bool(value)
 
 
@@ -243,21 +215,23 @@ class Combination:
     """One value of each axis; `sweep` describes them."""
 
     protocol: Any = _axis("raft", _protocol, None)
-    roles: Roles | None = _axis(None, parse_roles, None, Form.ANY_MULTIPAXOS, depth=1)
+    roles: Roles | None = _axis(
+        None, lambda _, value: parse_roles(value), None, Form.ANY_MULTIPAXOS, depth=1
+    )
     quorums: QuorumSystem | str | None = _axis(
         None, _quorums, None, Form.ANY_MULTIPAXOS | Form.CASPAXOS
     )
-    replicas: int | None = _axis(None, integer(1), None, ~Form.SEPARATE_ROLES)
-    clients: int = _axis(DEFAULT_CLIENTS, integer(1), _stated)
-    connections: int | None = _axis(1, integer(1), _as_connections, optional=True)
+    replicas: int | None = _axis(None, _count, None, ~Form.SEPARATE_ROLES)
+    clients: int = _axis(DEFAULT_CLIENTS, _count, _stated)
+    connections: int | None = _axis(1, _count, _as_connections, optional=True)
     processes: int | None = _axis(
-        None, integer(1), _stated, Form.BUILT_IN, not_simulated="clients need no CPU time there"
+        None, _count, _stated, Form.BUILT_IN, not_simulated="clients need no CPU time there"
     )
     rate: Any = _axis(None, _rate, _as_offered)
     max_p99_ms: float | None = _axis(None, _duration, _stated)
     value_bytes: int = _axis(
         DEFAULT_VALUE_BYTES,
-        integer(0, MemberSettings().max_value_bytes),
+        partial(check_int, most=MemberSettings().max_value_bytes),
         _stated,
         not_simulated="the size of a value costs no time there",
     )
@@ -271,16 +245,18 @@ class Combination:
         "disk", one_of(*STORAGES), None, Form.BUILT_IN, not_simulated="it models only disks"
     )
     rtt_ms: RoundTrips = _axis(0.0, _round_trips, _as_json, depth=2)
-    members: tuple[str, ...] | None = _axis(None, parse_members, _as_list)
-    jitter_ms: float = _axis(0.0, partial(check_milliseconds, "jitter_ms"), None)
-    sync_ms: float | None = _axis(None, partial(check_milliseconds, "sync_ms"), None)
+    members: tuple[str, ...] | None = _axis(None, lambda _, value: parse_members(value), _as_list)
+    jitter_ms: float = _axis(0.0, check_milliseconds, None)
+    sync_ms: float | None = _axis(None, check_milliseconds, None)
     leader: int | str | None = _axis(
         None, _member, _stated, Form.WITH_A_LOG | Form.NODE_WITH_LEADER
     )
     down: int | str | None = _axis(None, _member, _stated)
     election_timeout_ms: float | None = _axis(None, _duration, _stated, Form.BUILT_IN)
     heartbeat_ms: float | None = _axis(None, _duration, _stated, Form.WITH_A_LOG)
-    raft: RaftSettings | None = _axis(None, parse_raft, _as_changes, Form.WITH_A_LOG)
+    raft: RaftSettings | None = _axis(
+        None, lambda _, value: parse_raft(value), _as_changes, Form.WITH_A_LOG
+    )
     pre_vote: bool = _axis(True, _switch, None, Form.WITH_A_LOG)
     fault: Any = _axis(None, one_of(*SINGLE_NODE_FAULTS), _stated)
     # The values of `settings=`, which `protocol` already has as its attributes.

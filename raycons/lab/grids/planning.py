@@ -9,9 +9,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from raycons.arguments import check_int, check_seconds
 from raycons.config import PROTOCOLS
 from raycons.errors import BadArgument
-from raycons.lab.bench.harness.hosts import check_hosts
 from raycons.lab.bench.suite.elections.cases import ElectionCase
 from raycons.lab.bench.suite.loads.cases import LoadCase
 from raycons.lab.bench.suite.plan import Plan
@@ -21,14 +21,13 @@ from raycons.lab.bench.suite.records import (
     SIMULATED_BACKEND,
     Case,
 )
-from raycons.lab.grids.axes import AXES, Combination, axis_values, checked, integer, one_of
+from raycons.lab.grids.axes import AXES, Combination, axis_values, one_of
 from raycons.lab.grids.cases import expand, inapplicable_axes, plan_case
 from raycons.lab.grids.experiments import ExperimentCase
 from raycons.lab.grids.nodes import NodeSetup
 from raycons.lab.grids.settings import Settings, configured, parse_settings
 from raycons.lab.variants.places import parse_locations
 from raycons.lab.variants.runner import pickle_with_class
-from raycons.runtime.cluster.settings import check_seconds
 
 OPTIONS: dict[str, Any] = {
     "locations": None,
@@ -54,8 +53,8 @@ def plan_grid(grid: Mapping[str, Any]) -> Plan:
     options = {**OPTIONS, **grid}
     locations = parse_locations(options["locations"])
     settings = parse_settings(options["settings"], axes["protocol"], reserved=OPTIONS)
-    hosts = check_hosts(options["hosts"])
-    backend = checked("backend", options["backend"], one_of("ray", SIMULATED_BACKEND))
+    hosts = check_int("hosts", options["hosts"], 1, hint="it is the number of hosts to wait for")
+    backend = one_of("ray", SIMULATED_BACKEND)("backend", options["backend"])
     if backend == SIMULATED_BACKEND:
         _check_simulated(axes, hosts)
     if len(axes["max_p99_ms"]) > 1 and not (AUTO in axes["rate"] and None in axes["fault"]):
@@ -65,7 +64,7 @@ def plan_grid(grid: Mapping[str, Any]) -> Plan:
         )
     if None not in axes["fault"] and axes["down"] != [None]:
         raise BadArgument("down= measures a load without a fault: add None to fault=")
-    rounds, trials = (checked(name, options[name], integer(1)) for name in ("rounds", "trials"))
+    rounds, trials = (check_int(name, options[name], 1) for name in ("rounds", "trials"))
     seconds = None if options["seconds"] is None else check_seconds("seconds", options["seconds"])
     cases: dict[str, LoadCase | ElectionCase] = {}
     impossible: dict[str, list[str]] = {}  # combinations by reason

@@ -6,10 +6,10 @@ counts as a regression. A simulation has no host, so any change beyond its noise
 violation of safety always does.
 """
 
-import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from raycons.arguments import check_number
 from raycons.errors import BadArgument
 from raycons.lab.bench.options import TOLERANCE_PERCENT
 from raycons.lab.bench.suite.records import SIMULATED_BACKEND, Result
@@ -22,7 +22,6 @@ from raycons.lab.report.content.peers import OWN_PREFIX
 from raycons.lab.report.elements.formatting import Value
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.output.rows import FAILOVER_COLUMNS
-from raycons.util.numeric import real_number
 
 MAIN_METRICS = (THROUGHPUT, "p50_ms", "failover_ms")
 MISSING = "not measured"
@@ -84,10 +83,9 @@ def regressions(
     Raises BadArgument if no main metric has enough rounds, or if it finds nothing but cannot
     compare one of them, because a build must not pass unchecked.
     """
-    tolerance = TOLERANCE_PERCENT if tolerance_percent is None else real_number(tolerance_percent)
+    tolerance = TOLERANCE_PERCENT if tolerance_percent is None else tolerance_percent
+    tolerance = check_number("tolerance", tolerance, "a percentage, 0 or more")
     simulated_tolerance = 0.0 if tolerance_percent is None else tolerance_percent
-    if tolerance is None or not 0 <= tolerance < math.inf:
-        raise BadArgument(f"a tolerance of {tolerance_percent!r}: expected a percentage, 0 or more")
     main = [it for it in found if it.metric in MAIN_METRICS and it.system.startswith(OWN_PREFIX)]
     unsafe = [change for change in found if change.metric == VIOLATION]
     main += unsafe

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from random import Random
 from typing import Any, NamedTuple
 
+from raycons.arguments import check_choice
 from raycons.charts import Chart, Event, Kind
 from raycons.consensus.contract import Send
 from raycons.consensus.paxos.messages import (
@@ -23,7 +24,6 @@ from raycons.consensus.paxos.messages import (
 )
 from raycons.consensus.paxos.synod import Acceptor, AcceptorState, Chosen, Effect, Proposer
 from raycons.consensus.quorum import Majority
-from raycons.errors import BadArgument
 
 NOW = 0.0  # there is no clock: `try_again` ends a pause
 KINDS = {kind.__name__.lower(): kind for kind in (Prepare, Promise, Accept, Accepted, Refusal)}
@@ -87,17 +87,14 @@ class PaxosByHand:
         return Chart(self._events, [*self.proposers, *self.acceptors], title)
 
     def _proposer(self, name: str) -> Proposer:
-        if name not in self.proposers:
-            raise BadArgument(f"there is no proposer {name!r}; choose from {[*self.proposers]}")
+        check_choice("proposer", name, self.proposers)
         return self.proposers[name]
 
     def _take_messages(self, kind: str, of: str) -> list[_Envelope]:
         """Remove the matching messages from those in flight."""
-        if kind not in KINDS:
-            raise BadArgument(f"there is no message {kind!r}; choose from {[*KINDS]}")
-        actors = [*self.proposers, *self.acceptors]
-        if of and of not in actors:
-            raise BadArgument(f"there is no actor {of!r}; choose from {actors}")
+        check_choice("kind", kind, KINDS)
+        if of:
+            check_choice("of", of, [*self.proposers, *self.acceptors])
         taken = [
             letter
             for letter in self._under_way

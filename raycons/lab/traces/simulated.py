@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from raycons.arguments import check_choice, check_int, check_number
 from raycons.charts.events import Kind, ordered
 from raycons.config import RaftSettings
 from raycons.errors import BadArgument
@@ -18,7 +19,7 @@ from raycons.lab.experiments.workload import Workload
 from raycons.lab.simulation.environment.network import NetworkConditions
 from raycons.runtime.member.monitoring.trace_recorder import member_label
 from raycons.trace.trace import Trace
-from raycons.util.numeric import real_number, whole_number
+from raycons.util.numeric import real_number
 
 PROTOCOLS = ("raft", "multipaxos")
 MAX_REPLICAS = 9
@@ -80,14 +81,11 @@ def simulate(
     >>> [election.leader for election in trace.elections]
     ['m2', 'm1']
     """
-    if protocol not in PROTOCOLS:
-        raise BadArgument(f"protocol={protocol!r}: expected one of {', '.join(PROTOCOLS)}")
-    if not 1 <= (whole_number(replicas) or 0) <= MAX_REPLICAS:
-        raise BadArgument(f"replicas={replicas!r}: expected from 1 to {MAX_REPLICAS}")
+    check_choice("protocol", protocol, PROTOCOLS)
+    check_int("replicas", replicas, 1, MAX_REPLICAS)
     steps = sorted((_parse_step(each) for each in script), key=lambda step: step.at_s)
     end_s = seconds if seconds is not None else max((s.at_s for s in steps), default=0.5) + AFTER_S
-    if not 0 < (real_number(end_s) or 0) <= 60:
-        raise BadArgument(f"{end_s} seconds: expected more than 0, and at most 60")
+    check_number("seconds", end_s, "more than 0, and at most 60", above=0, most=60)
 
     spec = _spec(protocol, replicas, raft)
     backend = SimulatedBackend(

@@ -9,6 +9,7 @@ from itertools import chain, combinations, permutations, product
 from random import Random
 from typing import Any, NamedTuple
 
+from raycons.arguments import check_milliseconds
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import BadArgument
 from raycons.runtime.member.monitoring.trace_recorder import member_label
@@ -379,11 +380,3 @@ def _is_blank(cell: Any) -> bool:
         return cell is None or math.isnan(cell)
     except TypeError:
         return False
-
-
-def check_milliseconds(name: str, value: object) -> float:
-    """Return a valid duration as a `float`. Raises BadArgument, with its name."""
-    number = real_number(value)
-    if number is None or not 0 <= number < math.inf:
-        raise BadArgument(f"{name}={value!r}: expected milliseconds, 0 or more")
-    return number

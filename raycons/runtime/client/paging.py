@@ -1,26 +1,20 @@
 """Checks the arguments of the listings for monitoring."""
 
+from raycons.arguments import check_int
 from raycons.errors import BadArgument
 from raycons.runtime.state_machines.kv.stats.messages import MAX_ROWS
 from raycons.util.error_groups import ErrorGroup, is_group_id
 from raycons.util.formatting import brief
-from raycons.util.numeric import whole_number
 
 
 def page_limit(limit: object) -> int:
     """The number of rows; raises BadArgument unless one answer can hold them."""
-    rows = whole_number(limit)
-    if rows is None or not 0 <= rows <= MAX_ROWS:
-        raise BadArgument(f"limit is {brief(limit)}; expected a number of rows up to {MAX_ROWS}")
-    return rows
+    return check_int("limit", limit, 0, MAX_ROWS)
 
 
 def listing_limit(limit: object) -> int:
     """The length of a listing that may need several answers, or 0 for all; raises BadArgument."""
-    rows = whole_number(limit)
-    if rows is None or rows < 0:
-        raise BadArgument(f"limit is {brief(limit)}; expected a number, or 0 for all")
-    return rows
+    return check_int("limit", limit, hint="0 means all")
 
 
 def checked_group(group: object) -> str | None:

@@ -4,8 +4,8 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
+from raycons.arguments import check_seconds
 from raycons.errors import RayconsError, Unavailable
-from raycons.runtime.cluster.settings import check_seconds
 
 MARGIN_S = 5.0  # for the answer of a supervisor that applies the timeout itself
 

@@ -12,7 +12,7 @@ import contextlib
 import os
 import warnings
 
-from raycons.errors import BadArgument, MembersMissing, RayconsError
+from raycons.errors import MembersMissing, RayconsError
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.eligibility import exclusion_notes
 from raycons.runtime.cluster.hosts import (
@@ -33,7 +33,6 @@ from raycons.runtime.cluster.status import configuration_of, machine_count, shar
 from raycons.runtime.member.ray_support.lookup import call_in_thread, started_ray_here
 from raycons.runtime.ray_internals import gcs
 from raycons.runtime.ray_internals.host import started_address
-from raycons.util.numeric import whole_number
 
 POLL_S = 1.0  # between two checks
 INSPECT_S = 1.0  # a start does not wait longer for a warning
@@ -46,14 +45,6 @@ NO_ARCHIVE_WARNING = (
     "The data is lost with this host's disk, unless the cluster has an archive: start(..., "
     'archive="s3://bucket/path"), or RAYCONS_ARCHIVE'
 )
-
-
-def check_machines(machines: object) -> int:
-    """Return a valid number of machines as an `int`. Raises BadArgument."""
-    number = whole_number(machines)
-    if number is None or number < 1:
-        raise BadArgument(f"machines={machines!r}: expected a whole number above 0")
-    return number
 
 
 async def wait_for_machines(

@@ -1,12 +1,12 @@
 """The settings of a cluster, and the list of those that its data depends on."""
 
-import math
 import warnings
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal
 
 import msgspec
 
+from raycons.arguments import check_choice, check_int, check_number, check_seconds
 from raycons.config import KIB, PROTOCOLS, MemberSettings, RaftSettings, Roles
 from raycons.consensus.configuration import duties
 from raycons.consensus.shapes import Majorities, Shape
@@ -14,7 +14,7 @@ from raycons.errors import BadArgument
 from raycons.runtime.cluster.eligibility import Selector
 from raycons.runtime.state_machines.kv.settings import KeyValueSettings
 from raycons.runtime.transport.settings import TransportSettings
-from raycons.util.numeric import real_number, whole_number
+from raycons.util.numeric import whole_number
 
 Storage = Literal["disk", "memory"]
 TransportKind = Literal["tcp", "actor"]
@@ -113,25 +113,13 @@ _FROM_ZERO = frozenset(
 )
 
 
-def _check_choice(name: str, value: object, allowed: tuple[str, ...]) -> None:
-    if value not in allowed:
-        choices = " or ".join(repr(choice) for choice in allowed)
-        raise BadArgument(f"{name}={value!r}: expected {choices}")
-
-
 def check_settings(settings: ClusterSettings) -> ClusterSettings:
     """Return valid settings, with plain numbers; warn about an even number of replicas.
 
     Raises BadArgument, with the name of the argument.
     """
-    replicas = whole_number(settings.replicas)
-    if replicas is None:
-        raise BadArgument(f"replicas={settings.replicas!r}: expected a whole number")
-    if not 1 <= replicas <= MAX_REPLICAS:
-        raise BadArgument(
-            f"replicas={replicas}: a cluster has 1 to {MAX_REPLICAS} replicas; 3 tolerate one "
-            "failure, and 5 tolerate two"
-        )
+    hint = "3 replicas tolerate one failure, and 5 tolerate two"
+    replicas = check_int("replicas", settings.replicas, 1, MAX_REPLICAS, hint)
     if replicas % 2 == 0 and settings.quorums == Majorities():
         warnings.warn(
             f"replicas={replicas}: an even number tolerates no more failures than {replicas - 1} "
@@ -140,22 +128,22 @@ def check_settings(settings: ClusterSettings) -> ClusterSettings:
             stacklevel=5,
         )
     roles = _check_roles(settings)
-    _check_choice("storage", settings.storage, ("disk", "memory"))
+    check_choice("storage", settings.storage, ("disk", "memory"))
     protocol: object = settings.protocol
     if isinstance(protocol, type):
         raise BadArgument(
             f"protocol={protocol.__name__}: a cluster that keeps data only runs "
             f"{', '.join(PROTOCOLS)}; run your own class with raycons.lab.Experiment"
         )
-    _check_choice("protocol", settings.protocol, PROTOCOLS)
+    check_choice("protocol", settings.protocol, PROTOCOLS)
     if settings.protocol == "raft" and settings.quorums != Majorities():
         raise BadArgument(
             f"quorums={settings.quorums}: Raft supports only majorities: several candidates can "
             "share a term, so any two election quorums must intersect, or the term could have two "
             'leaders; use protocol="multipaxos" or protocol="caspaxos"'
         )
-    _check_choice("transport", settings.transport, ("tcp", "actor"))
-    _check_choice("reads", settings.reads, ("read-index", "lease"))
+    check_choice("transport", settings.transport, ("tcp", "actor"))
+    check_choice("reads", settings.reads, ("read-index", "lease"))
     if settings.protocol == "caspaxos" and settings.reads == "lease":
         raise BadArgument(
             'reads="lease" is for a protocol with a leader; leave it out with protocol="caspaxos"'
@@ -165,8 +153,7 @@ def check_settings(settings: ClusterSettings) -> ClusterSettings:
             'state_machine needs a log, and protocol="caspaxos" has none: use "raft" or '
             '"multipaxos"'
         )
-    if not isinstance(settings.fault_injection, bool):
-        raise BadArgument(f"fault_injection={settings.fault_injection!r}: expected True or False")
+    check_choice("fault_injection", settings.fault_injection, (True, False))
     checked = msgspec.structs.replace(
         settings,
         replicas=replicas,
@@ -218,14 +205,6 @@ def _check_roles(settings: ClusterSettings) -> Roles | None:
     return roles
 
 
-def check_seconds(name: str, value: object) -> float:
-    """Return a valid time as a `float`. Raises BadArgument, with its name."""
-    seconds = real_number(value)
-    if seconds is None or not 0 < seconds < math.inf:
-        raise BadArgument(f"{name}={value!r}: expected seconds above 0")
-    return seconds
-
-
 def check_numbers[S: msgspec.Struct](name: str, settings: object, kind: type[S]) -> S:
     """Return `settings` with its times as `float`, and its sizes and counts as `int`.
 
@@ -233,18 +212,16 @@ def check_numbers[S: msgspec.Struct](name: str, settings: object, kind: type[S])
     """
     if not isinstance(settings, kind):
         raise BadArgument(f"{name}={settings!r}: expected {kind.__name__}(...) from raycons")
-    numbers = {}
+    numbers: dict[str, float] = {}
     for field in msgspec.structs.fields(kind):
-        value = getattr(settings, field.name)
-        whole = field.type is int
-        number = whole_number(value) if whole else real_number(value)
+        label, value = f"{name}.{field.name}", getattr(settings, field.name)
         from_zero = field.name in _FROM_ZERO or field.default == 0
-        if number is None or not (0 <= number < math.inf) or (number == 0 and not from_zero):
-            raise BadArgument(
-                f"{name}.{field.name}={value!r}: expected a {'whole ' if whole else ''}number "
-                + ("of 0 or more" if from_zero else "above 0")
-            )
-        numbers[field.name] = number
+        if field.type is int:
+            numbers[field.name] = check_int(label, value, 0 if from_zero else 1)
+        elif from_zero:
+            numbers[field.name] = check_number(label, value, "a number of 0 or more")
+        else:
+            numbers[field.name] = check_number(label, value, "a number above 0", above=0)
     return msgspec.structs.replace(settings, **numbers)
 
 

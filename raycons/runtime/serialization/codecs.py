@@ -29,6 +29,7 @@ from typing import Any, Literal, Protocol, overload
 
 import msgspec
 
+from raycons.arguments import check_choice
 from raycons.errors import BadArgument, BadValueType, RayconsError
 from raycons.runtime.serialization.pickles import PickleTooLong, dumps_with_references, loads
 from raycons.runtime.serialization.round_trip import (
@@ -38,7 +39,6 @@ from raycons.runtime.serialization.round_trip import (
     innermost_failing,
     raises,
 )
-from raycons.util.formatting import brief
 from raycons.util.nesting import (
     MAX_DEPTH,
     is_deep,
@@ -321,6 +321,5 @@ def codec_named(codec: str | ValueCodec[Any]) -> ValueCodec[Any]:
         "json": json,
         "cloudpickle": pickled,
     }
-    if codec not in makers:
-        raise BadArgument(f"unknown codec {brief(codec)}; choose from {', '.join(makers)}")
+    check_choice("codec", codec, makers)
     return makers[codec]()

@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from raycons.arguments import check_int, check_number, check_seconds
 from raycons.consensus.quorum import (
     Flexible,
     Grid,
@@ -16,9 +17,8 @@ from raycons.consensus.quorum import (
     disjoint,
 )
 from raycons.errors import BadArgument
-from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.store.host import absolute_root
-from raycons.util.numeric import real_number, whole_number
+from raycons.util.numeric import real_number
 
 MAX_ROLES = 64  # of each kind
 MAX_SEARCHED = 16  # the most acceptors for which all quorums can be checked
@@ -48,9 +48,9 @@ def settings_of_synod(
     delay: tuple[float, float],
 ) -> SynodSettings:
     """The settings from the arguments; raises BadArgument with the name of an invalid one."""
-    acceptors = _check_count("acceptors", acceptors, 1)
-    proposers = _check_count("proposers", proposers, 1)
-    learners = _check_count("learners", learners, 0)
+    acceptors = check_int("acceptors", acceptors, 1, MAX_ROLES)
+    proposers = check_int("proposers", proposers, 1, MAX_ROLES)
+    learners = check_int("learners", learners, 0, MAX_ROLES)
     if quorums is None:
         if acceptors % 2 == 0:
             warnings.warn(
@@ -67,7 +67,7 @@ def settings_of_synod(
         learners=learners,
         quorums=quorums,
         path=absolute_root(path),
-        loss=_check_loss(loss),
+        loss=check_number("loss", loss, "a fraction of the messages, from 0 to below 1", below=1),
         delay_s=_check_delay(delay),
     )
 
@@ -109,22 +109,6 @@ def check_quorums(quorums: Any, acceptors: int) -> None:
 def check_timeout(timeout: float) -> float:
     """Return a valid timeout in seconds; raises BadArgument."""
     return check_seconds("timeout", timeout)
-
-
-def _check_count(name: str, value: object, least: int) -> int:
-    count = whole_number(value)
-    if count is None or not least <= count <= MAX_ROLES:
-        raise BadArgument(f"{name}={value!r}: expected a whole number from {least} to {MAX_ROLES}")
-    return count
-
-
-def _check_loss(loss: object) -> float:
-    share = real_number(loss)
-    if share is None or not 0 <= share < 1:
-        raise BadArgument(
-            f"loss={loss!r}: expected a fraction of the messages, at least 0 and less than 1"
-        )
-    return share
 
 
 def _check_delay(delay: object) -> tuple[float, float]:

@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 
 import raycons
+from raycons.arguments import check_int
 from raycons.errors import BadArgument
 from raycons.features.api.arguments import (
     check_start,
@@ -16,7 +17,6 @@ from raycons.features.api.arguments import (
     restore_overrides,
     settings_of_start,
 )
-from raycons.runtime.cluster.host_count import check_machines
 from raycons.runtime.cluster.settings import COMPARED, ClusterSettings
 from raycons.runtime.single_paxos.arguments import settings_of_synod
 
@@ -55,7 +55,7 @@ def stored(whole: Any, real: Any) -> bytes:
         of_start(protocol="multipaxos", roles=raycons.Roles(proposers=three)),
         [of_start(protocol="multipaxos", quorums=system) for system in systems],
         check_start(real(0.5), raycons.ClientSettings(timeout_s=real(0.5), free_redirects=two)),
-        check_machines(two),
+        check_int("machines", two, 1),
         restore_overrides(None, three, None, None),
         parse_etcd_argument(whole(2379), ClusterSettings()),
         msgspec.structs.replace(synod, quorums=None),

@@ -49,13 +49,13 @@ BAD: list[tuple[str, Ask, type[Exception], str]] = [
     ("backwards", lambda kv: kv.range(start="b", end="a"), errors.BadArgument, "swap them"),
     ("empty end", lambda kv: kv.range(start="b", end=""), errors.BadArgument, "omit it"),
     ("prefix type", lambda kv: kv.range(prefix=1), errors.BadArgument, "prefix.*int"),  # type: ignore[arg-type]
-    ("limit", lambda kv: kv.range(limit=-1), errors.BadArgument, "limit is -1"),
-    ("limit type", lambda kv: kv.range(limit=1.5), errors.BadArgument, "limit is 1.5"),  # type: ignore[arg-type]
-    ("revision", lambda kv: kv.get("a", revision=-1), errors.BadArgument, "revision is -1"),
-    ("bool", lambda kv: kv.get("a", revision=True), errors.BadArgument, "revision is True"),
-    ("false", lambda kv: kv.get("a", revision=False), errors.BadArgument, "revision is False"),
-    ("none", lambda kv: kv.get("a", revision=None), errors.BadArgument, "revision is None"),  # type: ignore[arg-type]
-    ("huge", lambda kv: kv.get("a", revision=2**63), errors.BadArgument, "2\\*\\*63"),
+    ("limit", lambda kv: kv.range(limit=-1), errors.BadArgument, "limit=-1"),
+    ("limit type", lambda kv: kv.range(limit=1.5), errors.BadArgument, "limit=1.5"),  # type: ignore[arg-type]
+    ("revision", lambda kv: kv.get("a", revision=-1), errors.BadArgument, "revision=-1"),
+    ("bool", lambda kv: kv.get("a", revision=True), errors.BadArgument, "revision=True"),
+    ("false", lambda kv: kv.get("a", revision=False), errors.BadArgument, "revision=False"),
+    ("none", lambda kv: kv.get("a", revision=None), errors.BadArgument, "revision=None"),  # type: ignore[arg-type]
+    ("huge", lambda kv: kv.get("a", revision=2**63), errors.BadArgument, f"to {2**63 - 1}"),
     (
         "level",
         lambda kv: kv.get("a", level="eventual"),  # type: ignore[call-overload]
@@ -63,7 +63,7 @@ BAD: list[tuple[str, Ask, type[Exception], str]] = [
         "'linearizable', 'session', 'stale'",
     ),
     ("levels", lambda kv: kv.get("a", level=["session"]), errors.BadArgument, "must be one of"),  # type: ignore[call-overload]
-    ("compact", lambda kv: kv.compact(0), errors.BadArgument, "revision is 0"),
+    ("compact", lambda kv: kv.compact(0), errors.BadArgument, "revision=0"),
     ("all", lambda kv: kv.delete_range(), errors.BadArgument, 'prefix=""'),
     ("timeout", lambda kv: kv.put("a", b"", timeout=0), errors.BadArgument, "timeout is 0"),
     ("nan", lambda kv: kv.get("a", timeout=float("nan")), errors.BadArgument, "timeout is nan"),

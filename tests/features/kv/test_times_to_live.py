@@ -30,7 +30,7 @@ def test_a_time_to_live_needs_members_that_know_it(version: int) -> None:
             assert not await kv.compare_and_swap("n", expect=b"2", value=b"3", ttl=60)
             await kv.append("n", b"0", ttl=60)
             assert await kv.get("n") == b"30"
-            with pytest.raises(BadArgument, match="ttl is 0"):
+            with pytest.raises(BadArgument, match="ttl=0"):
                 await kv.add("n", ttl=0)
         await client.close()
 

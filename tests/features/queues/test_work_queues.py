@@ -287,8 +287,8 @@ async def test_next_raises_if_the_item_was_lost_and_takes_no_other(office: Offic
 @pytest.mark.parametrize(
     ("call", "message"),
     [
-        (lambda queue: queue.put(1, priority=0.5), "priority is 0.5"),
-        (lambda queue: queue.put(1, after=float("nan")), "after is nan"),
+        (lambda queue: queue.put(1, priority=0.5), "priority=0.5"),
+        (lambda queue: queue.put(1, after=float("nan")), "after=nan"),
         (lambda queue: queue.put(1, after=10, expires=5), "expire before anybody"),
         (lambda queue: queue.work(str, timeout="1"), "timeout is '1'"),
         (lambda queue: queue.discard("all"), "is not an item"),
@@ -296,7 +296,7 @@ async def test_next_raises_if_the_item_was_lost_and_takes_no_other(office: Offic
         (lambda queue: queue.every("0 0 30 2 *", 1), "not a valid cron expression"),
         (lambda queue: queue.every(0, 1), "cannot tick every 0"),
         (lambda queue: queue.every(1, 1, zone="Berlin"), "no time zone 'Berlin'"),
-        (lambda queue: queue.every(1, 1, missed="some"), "missed is 'some'"),
+        (lambda queue: queue.every(1, 1, missed="some"), "missed='some'"),
     ],
 )
 @in_an_office

@@ -192,7 +192,7 @@ async def test_a_pause_holds_back_the_next_item_but_not_the_present_one(
     "options", [{"concurrency": 0}, {"concurrency": "2"}, {"batch_size": 0}, {"batch_size": 1001}]
 )
 def test_bad_options_are_refused_by_name(program: Program, options: dict[str, Any]) -> None:
-    with pytest.raises(errors.BadArgument, match=f"{next(iter(options))} is "):
+    with pytest.raises(errors.BadArgument, match=f"{next(iter(options))}="):
         program.queue().work(str, **options)
 
 

@@ -240,7 +240,7 @@ def test_a_correction_that_failed_can_be_repeated(cluster: Cluster, members: fak
     loop.call_soon_threadsafe(members.elect, 2)
     reservation.correct(4)
     assert [limiter.take(6, blocking=False) for _ in range(2)] == [True, False]
-    with pytest.raises(errors.BadArgument, match="n is -1"):
+    with pytest.raises(errors.BadArgument, match="n=-1"):
         reservation.correct(-1)
 
 
@@ -281,17 +281,17 @@ def test_a_call_that_does_not_wait_for_permits_respects_its_timeout(
         ({"name": ""}, {}, "the name of a limiter"),
         ({"name": "x" * 2000}, {}, "shorten or hash it"),
         ({"name": ["llm"]}, {}, "the name of a limiter"),
-        ({"limit": 0}, {}, "limit is 0"),
-        ({"limit": 2.5}, {}, "limit is 2.5"),
-        ({"limit": 10**16}, {}, "expected at most"),
-        *(({"per": per}, {}, "per is") for per in (0, -1, math.nan, math.inf, 10**400, "1")),
-        ({"burst": 0}, {}, "burst is 0"),
+        ({"limit": 0}, {}, "limit=0"),
+        ({"limit": 2.5}, {}, "limit=2.5"),
+        ({"limit": 10**16}, {}, "expected a whole number from 1 to"),
+        *(({"per": per}, {}, "per=") for per in (0, -1, math.nan, math.inf, 10**400, "1")),
+        ({"burst": 0}, {}, "burst=0"),
         ({"burst": 50}, {}, "set a limit of 50 with per=5"),
         ({}, {"n": 11}, "only 10"),
         ({"burst": 2}, {"n": 3}, "only 2"),
         ({}, {"n": 2.5}, "round it, as with math.ceil"),
-        ({}, {"n": -1}, "n is -1"),
-        ({}, {"n": True}, "n is True"),
+        ({}, {"n": -1}, "n=-1"),
+        ({}, {"n": True}, "n=True"),
         *(({}, {"timeout": timeout}, "timeout is") for timeout in (-1, math.nan, "1")),
     ],
 )

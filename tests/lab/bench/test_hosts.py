@@ -8,6 +8,7 @@ import ray
 
 from raycons.errors import BadArgument, ClusterError
 from raycons.lab.bench.harness import hosts
+from raycons.lab.grids.planning import plan_grid
 from raycons.runtime.cluster.eligibility import SCALED, SPOT
 
 
@@ -61,4 +62,4 @@ def test_only_the_necessary_nodes_are_held(monkeypatch: pytest.MonkeyPatch) -> N
 @pytest.mark.parametrize("count", [0, 1.5, "3", {"disk": "ssd"}])
 def test_hosts_is_a_count(count: object) -> None:
     with pytest.raises(BadArgument, match="hosts="):
-        hosts.check_hosts(count)
+        plan_grid({"hosts": count})

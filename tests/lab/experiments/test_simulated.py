@@ -169,8 +169,8 @@ class LacksAnArgument(Raft):
         ({"rtt_ms": [[0, 1], [1, 0]], "replicas": 3}, "each of the 3 members"),
         ({"rtt_ms": -1}, "expected milliseconds"),
         ({"read_share": 50}, "from 0 to 1"),
-        ({"read_level": "fresh"}, "linearizable, session, stale"),
-        ({"backend": "real"}, '"simulated" or "ray"'),
+        ({"read_level": "fresh"}, "'linearizable', 'session' or 'stale'"),
+        ({"backend": "real"}, "'simulated' or 'ray'"),
     ],
 )
 def test_bad_arguments_are_explained(options: dict[str, Any], message: str) -> None:

@@ -47,9 +47,9 @@ def test_what_is_lost_never_arrives() -> None:
 
 def test_names_that_do_not_exist_are_refused() -> None:
     synod = PaxosByHand()
-    with pytest.raises(BadArgument, match="no proposer 'p3'"):
+    with pytest.raises(BadArgument, match="proposer='p3'"):
         synod.propose("p3", b"red")
-    with pytest.raises(BadArgument, match="no message 'vote'"):
+    with pytest.raises(BadArgument, match="kind='vote'"):
         synod.deliver("vote")
-    with pytest.raises(BadArgument, match="there is no actor 'a4'"):
+    with pytest.raises(BadArgument, match="of='a4'"):
         synod.deliver("prepare", of="a4")

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Literal, get_args, overload
 
+from raycons.arguments import check_choice, check_seconds
 from raycons.errors import BadArgument, FileUnreachable
 from raycons.features.buckets.addresses import file_address, is_in_cloud
 from raycons.features.jobs.input_files import buckets, folders
 from raycons.features.jobs.input_files.file import File, compared_by_content
 from raycons.features.jobs.input_files.patterns import Pattern
 from raycons.features.jobs.input_files.versions import Version
-from raycons.runtime.cluster.settings import check_seconds
 from raycons.util import thread_locks
 from raycons.util.formatting import brief
 
@@ -97,8 +97,7 @@ def files(source: Source, *, compare: Compare = "metadata", timeout: float | Non
         BadArgument: an entry of `source` matches no file.
         FileUnreachable: a folder or bucket cannot be listed, or the listing timed out.
     """
-    if compare not in get_args(Compare):
-        raise BadArgument(f'compare is {brief(compare)}; expected "metadata" or "content"')
+    check_choice("compare", compare, get_args(Compare))
     found = _find(source, timeout)
     if compare == "content":
         return Files(map(compared_by_content, in_given_order(found)), found.patterns)

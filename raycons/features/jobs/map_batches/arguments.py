@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, get_args
 import pyarrow as pa
 from msgspec.structs import replace
 
+from raycons.arguments import MAX_INT64, check_choice, check_int, check_seconds
 from raycons.errors import BadArgument, FileUnreachable
 from raycons.features.jobs.input_files.listing import Compare, address
 from raycons.features.jobs.input_files.tables.reading import with_column_types
@@ -22,7 +23,6 @@ from raycons.features.jobs.map_batches.running.conversion import BatchFormat
 from raycons.features.jobs.map_batches.running.worker import ShardWorker, WorkerOptions
 from raycons.features.jobs.maps.arguments import (
     build_batch_spec,
-    check_count,
     check_mapping,
     concurrency_of,
     resource_options,
@@ -33,7 +33,6 @@ from raycons.features.jobs.maps.running.remote_code import RemoteCode, remote_co
 from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.queues.builder import checked_delays_us
 from raycons.features.user_functions.kinds import is_asynchronous, is_callable_class, without_remote
-from raycons.runtime.cluster.settings import check_seconds
 from raycons.util.formatting import brief
 
 # For a shard as a whole: an input that is out of reach, and deaths before its first checkpoint.
@@ -126,13 +125,6 @@ def _warn_of_threads(given: Arguments, user: RemoteCode) -> None:
         )
 
 
-def check_choice(name: str, value: object, choices: tuple[object, ...]) -> None:
-    """Raise BadArgument unless an argument is one of these."""
-    if not isinstance(value, str | bool) or value not in choices:
-        *others, last = (f'"{each}"' if isinstance(each, str) else f"{each}" for each in choices)
-        raise BadArgument(f"{name} is {brief(value)}; expected {', '.join(others)} or {last}")
-
-
 def _user_code(given: Arguments) -> RemoteCode:
     """The function, or the class with its arguments, and the options of its workers."""
     code, options = without_remote(given.function)
@@ -188,7 +180,7 @@ def _worker_options(given: Arguments, user: RemoteCode, output: str) -> WorkerOp
 
 def _batch_size(size: object) -> int:
     is_open = size is None or (isinstance(size, str) and size == "auto")
-    return BATCH_SIZE if is_open else check_count("batch_size", size)
+    return BATCH_SIZE if is_open else check_int("batch_size", size, 1, MAX_INT64)
 
 
 def _output(output: object) -> str:

@@ -9,6 +9,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from raycons.arguments import MAX_INT64, check_int
 from raycons.features.jobs.input_files.listing import Files, in_given_order
 from raycons.features.jobs.input_files.tables import json_values
 from raycons.features.jobs.input_files.tables.formats import list_tables
@@ -19,7 +20,6 @@ from raycons.features.jobs.map_batches.arguments import Arguments, local_code
 from raycons.features.jobs.map_batches.output.parquet import ParquetCodec, decode_schema
 from raycons.features.jobs.map_batches.output.schemas import conform
 from raycons.features.jobs.map_batches.running.worker import WorkerOptions
-from raycons.features.jobs.maps.arguments import check_count
 from raycons.features.user_functions.kinds import instance_of, is_callable_class
 from raycons.features.user_functions.loops import SharedEventLoop
 
@@ -28,7 +28,7 @@ def run_locally(given: Arguments, rows: int, timeout: float | None) -> pa.Table:
     """Return the results for the first input rows, with the types that a job would store."""
     function, options = local_code(given)
     files = list_tables(given.inputs, timeout)
-    batches = [*_first_batches(files, given, options, check_count("rows", rows))]
+    batches = [*_first_batches(files, given, options, check_int("rows", rows, 1, MAX_INT64))]
     calls, tables = options.calls, []
     with closing(SharedEventLoop()) as loop:
         if is_callable_class(function):

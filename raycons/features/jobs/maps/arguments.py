@@ -11,6 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from raycons.arguments import MAX_INT64, check_int, check_number, check_seconds
 from raycons.errors import BadArgument
 from raycons.features.jobs.maps.code.functions import (
     StoredFunction,
@@ -26,14 +27,13 @@ from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.queues.builder import checked_delays_us
 from raycons.features.user_functions.kinds import is_callable_class
 from raycons.runtime.client.names import check_quoted
-from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.user_code.contents import is_instance
 from raycons.runtime.user_code.module_text import reading_once
 from raycons.runtime.user_code.parts import digest_parts
 from raycons.runtime.user_code.snapshot import take_snapshot
 from raycons.runtime.user_code.stored_modules import ModuleContents
 from raycons.util.formatting import brief
-from raycons.util.numeric import real_number, whole_number
+from raycons.util.numeric import whole_number
 
 MAX_NAME = 7000  # bytes, so that keys have at most 8 KiB
 MAX_VERSION = 200  # characters; each footer and checkpoint repeats it
@@ -76,7 +76,7 @@ def build_batch_spec(
             'function, or under `if __name__ == "__main__":`'
         )
     check_quoted("a job", name, MAX_NAME)
-    parallel = None if parallel is None else check_count("parallel", parallel)
+    parallel = None if parallel is None else check_int("parallel", parallel, 1, MAX_INT64)
     delay_s, *later_delays_s = [each / 1e6 for each in checked_delays_us(delay)] or [0.0]
     if not isinstance(function, RemoteCode):
         function = unwrap_remote(function, **(resources or {}))
@@ -103,10 +103,10 @@ def build_batch_spec(
         environment=environment,
         variables=share_variables(variables) if variables else "",
         is_class=is_class,
-        batch_size=0 if batch_size is None else check_count("batch_size", batch_size),
+        batch_size=0 if batch_size is None else check_int("batch_size", batch_size, 1, MAX_INT64),
         concurrency=concurrency,
         at_most_s=0.0 if at_most is None else check_seconds("at_most", at_most),
-        max_failed=0 if max_failed is None else check_count("max_failed", max_failed),
+        max_failed=0 if max_failed is None else check_int("max_failed", max_failed, 1, MAX_INT64),
         function_name=_name_of(subject),
         parameters=parameter_names(code, iterables),
     )
@@ -158,8 +158,7 @@ def resource_options(
 
 
 def _amount(name: str, value: object) -> float:
-    if (number := real_number(value)) is None or not 0 <= number < float("inf"):
-        raise BadArgument(f"{name} is {brief(value)}; expected a non-negative number")
+    number = check_number(name, value, "a non-negative number")
     if 0 < number < MIN_AMOUNT:
         raise BadArgument(f"{name} is {number:g}; Ray reserves either 0 or at least {MIN_AMOUNT}")
     return number
@@ -198,20 +197,12 @@ def check_inputs(inputs: object) -> None:
         )
 
 
-def check_count(what: str, given: Any) -> int:
-    """The argument with this name as a whole number from 1 on; raises BadArgument."""
-    count = whole_number(given)
-    if count is None or not 1 <= count < 1 << 63:
-        raise BadArgument(f"{what} is {given!r}; expected a positive integer")
-    return count
-
-
 def concurrency_of(given: Any, options: dict[str, Any]) -> int:
     """The argument `concurrency`, or else Ray's option of the same meaning."""
     of_ray = int(options.get("max_concurrency") or 0)
     if given is None:
         return of_ray or 1
-    count = check_count("concurrency", given)
+    count = check_int("concurrency", given, 1, MAX_INT64)
     if of_ray and of_ray != count:
         raise BadArgument(
             f"concurrency={count} conflicts with Ray's equivalent option "

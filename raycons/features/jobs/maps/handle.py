@@ -16,6 +16,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from raycons.arguments import check_choice, check_seconds
 from raycons.errors import BadArgument, JobCancelled, OutcomeUnknown, RayconsError, Unavailable
 from raycons.features.jobs.maps.bar import ProgressBar, find_display
 from raycons.features.jobs.maps.core.durations import Durations
@@ -64,7 +65,6 @@ from raycons.runtime.client.paging import checked_group, listing_limit, page_lim
 from raycons.runtime.client.retrying import retry_until_served
 from raycons.runtime.client.shell import AsyncClient
 from raycons.runtime.cluster.deadline import with_deadline
-from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.serialization.unreadable import decode_or_unreadable
 from raycons.util.error_groups import ErrorGroup
 from raycons.util.formatting import DISPLAY_S, html_table
@@ -84,8 +84,7 @@ class ResultOptions(NamedTuple):
 
     def checked(self) -> ResultOptions:
         """Itself, with a timeout that is a float; raises BadArgument if it is invalid."""
-        if self.errors not in ("raise", "return"):
-            raise BadArgument(f'errors is {self.errors!r}; expected "raise" or "return"')
+        check_choice("errors", self.errors, ("raise", "return"))
         if self.timeout_s is None:
             return self
         return self._replace(timeout_s=check_seconds("timeout", self.timeout_s))

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, get_args
 
 import msgspec
 
+from raycons.arguments import check_choice
 from raycons.errors import BadArgument
 from raycons.features.jobs.maps.bar import ProgressBar, find_display
 from raycons.features.jobs.maps.handle import retry_until_timeout
@@ -54,8 +55,7 @@ async def begin_storing_inputs(
 ) -> BatchStarter:
     """Begin to store the inputs of a batch."""
     key, if_changed, max_inputs, detached, *_ = options
-    if if_changed not in get_args(IfChanged):
-        raise BadArgument(f'if_changed is {if_changed!r}; expected "keep", "redo" or "raise"')
+    check_choice("if_changed", if_changed, get_args(IfChanged))
     if detached not in (True, False):
         raise BadArgument(f"detached is {detached!r}; expected True or False")
     limit = await in_calling_thread(InputLimit, inputs, max_inputs)  # it asks for their length

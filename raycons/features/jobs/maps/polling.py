@@ -7,12 +7,12 @@ import sys
 import time
 from typing import TYPE_CHECKING, Any
 
+from raycons.arguments import check_seconds
 from raycons.features.jobs.maps.bar import LogDisplay, ProgressBar, find_display
 from raycons.features.jobs.maps.liveness import LivenessCheck
 from raycons.features.jobs.maps.progress import Progress
 from raycons.features.jobs.maps.results import time_limit
 from raycons.runtime.client.retrying import retry_until_served
-from raycons.runtime.cluster.settings import check_seconds
 
 if TYPE_CHECKING:
     from raycons.features.jobs.maps.handle import AsyncJob

@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Any, Self
 
-from raycons.errors import BadArgument, ClusterError, Unavailable
+from raycons.errors import ClusterError, Unavailable
 from raycons.runtime.cluster.eligibility import MARKET, SCALED, Selector, exclusion_notes
 from raycons.runtime.cluster.hosts import on_every_node
 from raycons.runtime.cluster.ray_connection.nodes import excluded_nodes, ray_nodes
@@ -22,7 +22,6 @@ from raycons.runtime.cluster.ray_connection.shipping import noop_task
 from raycons.runtime.member.ray_support.lookup import call_in_thread, ray_connection_id
 from raycons.runtime.ray_internals.gcs import implicit_resource
 from raycons.runtime.ray_internals.process import client_connection
-from raycons.util.numeric import whole_number
 
 DEATH_TIMEOUT_S = 90.0  # Ray can take a minute to notice the death of a node
 JOIN_TIMEOUT_S = 900.0  # a cloud has to boot the hosts and install Ray
@@ -87,14 +86,6 @@ def driver_id() -> object:
     if not ray.is_initialized():
         return None
     return ray_connection_id() or client_connection()
-
-
-def check_hosts(hosts: object) -> int:
-    """Return a valid number of hosts as an `int`. Raises BadArgument."""
-    number = whole_number(hosts)
-    if number is None or number < 1:
-        raise BadArgument(f"hosts={hosts!r}: expected the number of hosts to wait for, at least 1")
-    return number
 
 
 async def wait_for_hosts(hosts: int = 1, timeout_s: float = JOIN_TIMEOUT_S) -> list[str]:

@@ -3,9 +3,9 @@
 from dataclasses import dataclass, fields
 from typing import Literal
 
+from raycons.arguments import check_int, check_number
 from raycons.errors import BadArgument
-from raycons.lab.experiments.spec import check_count
-from raycons.util.numeric import real_number, whole_number
+from raycons.util.numeric import real_number
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
@@ -45,16 +45,12 @@ class Faults:
         if self.partial_sends is not None:
             vars(self)["partial_sends"] = check_switch("partial_sends", self.partial_sends)
         if self.crashes is not None:
-            vars(self)["crashes"] = check_count("crashes", self.crashes)
-        if (drift := real_number(self.drift)) is None or not 0 <= drift < 1:
-            raise BadArgument(f"drift={self.drift!r}: expected 0 or more and below 1, such as 0.05")
+            vars(self)["crashes"] = check_int("crashes", self.crashes)
+        drift = check_number("drift", self.drift, "0 or more and below 1, such as 0.05", below=1)
         vars(self)["drift"] = drift
-        down = 1 if self.tolerates == "minority" else whole_number(self.tolerates)
+        down = 1 if self.tolerates == "minority" else None
         if self.tolerates not in (None, "minority"):
-            if down is None or down < 0:
-                raise BadArgument(
-                    f'tolerates={self.tolerates!r}: expected a number of members, or "minority"'
-                )
+            down = check_int("tolerates", self.tolerates, hint='or pass "minority"')
             vars(self)["tolerates"] = down
         if down and self.crashes is not None and self.crashes < down:
             raise BadArgument(

@@ -5,6 +5,7 @@ import os
 from collections.abc import Iterator
 from typing import Any
 
+from raycons.arguments import check_int, check_number
 from raycons.charts import Chart
 from raycons.errors import BadArgument
 from raycons.lab.checking.nodes.cluster import MAX_TIMER_CALLS, Action
@@ -14,13 +15,11 @@ from raycons.lab.checking.nodes.prints import captured_prints
 from raycons.lab.checking.nodes.progress import settle
 from raycons.lab.checking.nodes.specification import Predicates, Specification
 from raycons.lab.checking.nodes.transcript import Transcript
-from raycons.lab.experiments.spec import check_count
 from raycons.lab.experiments.verdict import INCONCLUSIVE, Verdict
 from raycons.lab.nodes.agreement import rival_leader_remarks
 from raycons.lab.nodes.host import timer_key, timer_name
 from raycons.lab.nodes.inspection import real_clock_remarks
 from raycons.lab.nodes.node import Node
-from raycons.util.numeric import real_number
 
 
 class Scenario:
@@ -54,7 +53,7 @@ class Scenario:
     ) -> None:
         spec = Specification(protocol, faults, always, eventually, linearizable)
         size = (protocol.replicas or 3) if replicas is None else replicas
-        self._transcript = Transcript(spec, check_count("replicas", size, least=1), seed)
+        self._transcript = Transcript(spec, check_int("replicas", size, least=1), seed)
         self._cluster = self._transcript.cluster
         self._skipped: list[str] = []
 
@@ -76,7 +75,7 @@ class Scenario:
         """
         self._check_names(sender, to, handler=kind)
         sent = self._cluster.sent.get((sender, to, kind), [])
-        position = len(sent) if number is None else check_count("number", number, least=1)
+        position = len(sent) if number is None else check_int("number", number, least=1)
         if 1 <= position <= len(sent):
             latest = self._cluster.latest((sender, to, kind)) if number is None else None
             self._step("deliver", to, latest or sent[position - 1])
@@ -102,7 +101,7 @@ class Scenario:
         if "(" in timer and not cluster.violation and timer not in cluster.hosts[member].timers:
             self._skip(f"{member} has not set the timer {timer}")
         else:
-            self._step("fire", member, timer, check_count("limit", limit, least=1))
+            self._step("fire", member, timer, check_int("limit", limit, least=1))
 
     def kill(self, member: str) -> None:
         """Crash a member, which stays down until `restart`."""
@@ -114,7 +113,7 @@ class Scenario:
         This needs `Faults(partial_sends=True)`, and the sender cannot restart afterward.
         """
         self._check_names(to)
-        self._step("lose", sender, (to, check_count("count", count, least=1)))
+        self._step("lose", sender, (to, check_int("count", count, least=1)))
 
     def restart(self, member: str) -> None:
         """Crash a member unless it is down, and start it again with only its persistent fields."""
@@ -122,8 +121,7 @@ class Scenario:
 
     def advance_to(self, seconds: float) -> None:
         """Move the clock forward to this time, without firing any timers."""
-        if (at_s := real_number(seconds)) is None or not math.isfinite(at_s):
-            raise BadArgument(f"seconds={seconds!r}: expected a number")
+        at_s = check_number("seconds", seconds, "a number", least=-math.inf)
         self._cluster.now = max(self._cluster.now, at_s)
         self._transcript.add_note(f"the clock reaches {self._cluster.now:.3f} s")
 

@@ -9,6 +9,7 @@ from functools import cached_property
 from random import Random
 from typing import Any
 
+from raycons.arguments import check_int
 from raycons.errors import BadArgument
 from raycons.lab.checking.contract import Counterexample, Run
 from raycons.lab.checking.nodes.cluster import MAX_TIMER_CALLS, Cluster, Step, Violation
@@ -24,7 +25,6 @@ from raycons.lab.checking.nodes.shrinking import shrink
 from raycons.lab.checking.nodes.specification import Specification
 from raycons.lab.checking.nodes.ticks import Ticks, foldings
 from raycons.lab.checking.program import Step as Call
-from raycons.lab.experiments.spec import check_count
 from raycons.lab.experiments.verdict import INCONCLUSIVE
 from raycons.lab.nodes.agreement import rival_leader_remarks
 from raycons.lab.nodes.inspection import real_clock_remarks, refers_to
@@ -132,13 +132,13 @@ class NodeSearch:
         self.protocol, self.subject = protocol, Specification(protocol, **promises)
         self.functions: Sequence[object] = [each.function for each in self.subject.predicates]
         size = protocol.replicas if options.get("replicas") is None else options["replicas"]
-        self._sizes = [] if size is None else [check_count("replicas", size, least=1)]
+        self._sizes = [] if size is None else [check_int("replicas", size, least=1)]
         down, most = self.subject.faults.tolerates, max(self._sizes or Schedule.sizes)
         if isinstance(down, int) and down >= most:
             raise BadArgument(f"tolerates={down} leaves none of {most} members; raise replicas=")
         self._model = self.subject.faults.describe()
         self._remarks = {text: text for text in real_clock_remarks(protocol)}
-        keys = check_count("keys", options.get("keys", 1), least=1)
+        keys = check_int("keys", options.get("keys", 1), least=1)
         self._keys = ["x", *(f"x{number + 1}" for number in range(1, keys))]
         self._liveness = check_switch("liveness", options.get("liveness", True))
 

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from raycons.arguments import MAX_INT64, check_int
 from raycons.config import MIB
 from raycons.errors import BadArgument
 from raycons.runtime.objects.classes import ClassTable, _named
@@ -54,7 +55,6 @@ from raycons.runtime.user_code.program import (
     package_of,
     target_packages,
 )
-from raycons.util.numeric import whole_number
 
 MAX_CODE_BYTES = 2 * MIB
 MAX_INITIAL_BYTES = 12 * MIB  # with the code, it must fit into one entry
@@ -88,11 +88,7 @@ class Definition:
         is_reproducible: bool = False,
     ) -> None:
         self._origin_s = 0.0 if is_reproducible else time.time() - time.monotonic()
-        number = whole_number(version)
-        if number is None or not 0 <= number < 2**63:
-            raise BadArgument(
-                f"version is {version!r}; expected a whole number that increases with each change"
-            )
+        number = check_int("version", version, most=MAX_INT64, hint="increase it with each change")
         kind = state_machine if isinstance(state_machine, type) else type(state_machine)
         methods, queries = checks.methods_of(kind)
         self._kind, self._seed = kind, seed

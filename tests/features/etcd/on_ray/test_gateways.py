@@ -35,7 +35,7 @@ def gateway_pid(cluster: str) -> int:
     [
         ("2379", "expected a port"),
         (0, "all hosts need the same one"),
-        (70_000, "expected 0 to 65535"),
+        (70_000, "expected a whole number from 0 to 65535"),
         (EtcdSettings(host="0.0.0.0"), "anyone who can reach the port"),
         (EtcdSettings(certificate="a.pem"), "both a certificate and its key"),
         (EtcdSettings(users=""), "users='': expected the path of a file"),

@@ -89,7 +89,7 @@ def test_a_version_replaces_the_fingerprint(run: Run) -> None:
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        ({"compare": True}, 'expected "metadata" or "content"'),
+        ({"compare": True}, "expected 'metadata' or 'content'"),
         ({"version": 1.1}, "expected a short name"),
         ({"version": ""}, "expected a short name"),
         ({"env": "PATH"}, "a list of names"),

@@ -22,7 +22,7 @@ from tests.features.jobs.map_batches.in_memory import memory_cluster
 
 @pytest.mark.parametrize("errors", ["ignore", None, ["raise"]])
 def test_unknown_ways_to_deal_with_errors_are_refused(errors: Any) -> None:
-    with pytest.raises(BadArgument, match='expected "raise" or "return"'):
+    with pytest.raises(BadArgument, match="expected 'raise' or 'return'"):
         ResultOptions(errors=errors).checked()
 
 

@@ -266,7 +266,7 @@ def test_only_inputs_without_a_length_have_a_limit_of_their_own() -> None:
     InputLimit([b""]).count(iterables.MAX_BYTES + 1)
     with pytest.raises(BadArgument, match="not end after 2 GiB"):
         InputLimit(each for each in ()).count(iterables.MAX_BYTES + 1)
-    with pytest.raises(BadArgument, match="max_inputs is -1"):
+    with pytest.raises(BadArgument, match="max_inputs=-1"):
         InputLimit([], -1)
 
 

@@ -84,7 +84,7 @@ def test_many_items_are_taken_together_and_each_is_finished_once(cluster: Cluste
         assert items[0].value == "a"
         if len(items) == 1:  # "b" came later
             jobs.take(timeout=SOON_S).done()
-    with pytest.raises(raycons.BadArgument, match="most is 0; expected a whole number from 1"):
+    with pytest.raises(raycons.BadArgument, match="most=0: expected a whole number from 1"):
         jobs.take_many(0)
 
 
@@ -144,7 +144,7 @@ def test_an_item_that_is_taken_away_guards_its_writes(cluster: Cluster) -> None:
 def test_what_a_queue_cannot_take_is_named(cluster: Cluster) -> None:
     with pytest.raises(raycons.BadArgument, match="name of a queue"):
         cluster.queue("")
-    with pytest.raises(raycons.BadArgument, match="attempts is -1"):
+    with pytest.raises(raycons.BadArgument, match="attempts=-1"):
         cluster.queue("a", attempts=-1)
     with pytest.raises(raycons.BadArgument, match="at most 1048576 are allowed"):
         cluster.queue("a", codec="bytes").put(bytes(2**20 + 1))

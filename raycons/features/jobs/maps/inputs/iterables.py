@@ -12,11 +12,11 @@ from functools import partial
 from operator import length_hint
 from typing import Any
 
+from raycons.arguments import check_int
 from raycons.errors import BadArgument
 from raycons.features.user_functions.kinds import is_callable_class
 from raycons.runtime.serialization import type_hints
 from raycons.util.formatting import brief
-from raycons.util.numeric import whole_number
 
 Key = Callable[..., object] | str | None
 
@@ -135,11 +135,7 @@ class InputLimit:
         self._count = self._size_bytes = 0
         self._max_inputs = self._max_bytes = math.inf
         if max_inputs is not None:
-            count = whole_number(max_inputs)
-            if count is None or count < 0:
-                raise BadArgument(
-                    f"max_inputs is {max_inputs!r}; expected a positive integer, or 0 for no limit"
-                )
+            count = check_int("max_inputs", max_inputs, hint="0 means no limit")
             self._max_inputs = count or math.inf
         elif length_hint(inputs, -1) < 0:
             self._max_inputs, self._max_bytes = MAX_INPUTS, MAX_BYTES

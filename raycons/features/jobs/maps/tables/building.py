@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, Protocol
 
 import numpy
 
+from raycons.arguments import check_seconds
 from raycons.errors import BadArgument
 from raycons.features.jobs.maps.progress import Progress
 from raycons.features.jobs.maps.results import time_limit
@@ -27,7 +28,6 @@ from raycons.features.jobs.maps.tables.values import fields_of, without_models
 from raycons.runtime.client.background import running_background
 from raycons.runtime.client.calling_thread import in_calling_thread
 from raycons.runtime.client.retrying import retry_until_served
-from raycons.runtime.cluster.settings import check_seconds
 from raycons.runtime.serialization.unreadable import Unreadable
 from raycons.util.formatting import brief, html_table, shortened
 

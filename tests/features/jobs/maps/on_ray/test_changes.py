@@ -137,7 +137,7 @@ def test_bad_arguments_are_refused_with_their_remedy(cluster: Cluster) -> None:
     with pytest.raises(raycons.BadArgument, match="each character would become a unit"):
         cluster.map("text", str, "ab")
     unknown: Any = "again"
-    with pytest.raises(raycons.BadArgument, match='expected "keep", "redo" or "raise"'):
+    with pytest.raises(raycons.BadArgument, match="expected 'keep', 'redo' or 'raise'"):
         cluster.map("table", len, [], if_changed=unknown)
     assert "table" not in [each.name for each in cluster.jobs()]
 
