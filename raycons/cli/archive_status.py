@@ -15,7 +15,7 @@ from rich.live import Live
 from raycons.arguments import check_seconds
 from raycons.cli.output import Format, Text, emit, new_table, note, stdout
 from raycons.errors import ArchiveError
-from raycons.util.formatting import format_bytes, format_job_state, printable
+from raycons.util.formatting import format_bytes, format_job_state, format_span, printable
 
 if TYPE_CHECKING:
     from raycons.features.archive.core.status import StoredStatus
@@ -100,12 +100,12 @@ def describe(status: StoredStatus, now: float) -> Group:
             if status.complete
             else ", before all writes were archived"
         )
-    data = f"data as of {_moment(status.data_at)}" if status.data_at else "no data"
+    data = f"; data as of {_moment(status.data_at)}" if status.data_at else "; no data"
+    age = format_span(max(round(now - status.written_at), 0))
     lines = [
         f"archive {status.url}: {format_bytes(status.size_bytes)} in {status.objects:,} objects",
         f"cluster {status.cluster!r} (run {status.run}) {owner}",
-        f"last written {_moment(status.written_at)}, {_age(now - status.written_at)} ago"
-        + ("" if status.trouble else f"; {data}"),
+        f"last written {_moment(status.written_at)}, {age} ago{'' if status.trouble else data}",
     ]
     parts: list[RenderableType] = [Text(printable(line)) for line in lines]
     if status.trouble:
@@ -142,15 +142,3 @@ def _batches(status: StoredStatus) -> list[RenderableType]:
 
 def _moment(seconds: float) -> str:
     return f"{datetime.fromtimestamp(seconds).astimezone():%Y-%m-%d %H:%M:%S %Z}"
-
-
-def _age(seconds: float) -> str:
-    """A rough duration.
-
-    >>> _age(-0.2), _age(119), _age(7300), _age(1e6)
-    ('0 s', '119 s', '2 h', '11 days')
-    """
-    for size, unit in ((86400, "days"), (3600, "h"), (60, "min")):
-        if seconds >= 2 * size:
-            return f"{seconds // size:,.0f} {unit}"
-    return f"{max(seconds, 0):.0f} s"

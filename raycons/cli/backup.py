@@ -18,6 +18,7 @@ from rich.progress import (
 from raycons.cli.clusters import join_or_start_ray, status_table
 from raycons.cli.output import Format, check_directory, emit, format_option, note, stderr
 from raycons.cli.session import configure_ray, connected, running_option, timeout_option
+from raycons.util.formatting import format_bytes
 
 
 @click.command()
@@ -57,7 +58,7 @@ def backup(file: Path, name: str | None, folder: Path | None, form: Format) -> N
             "This backup comes from a single member: the latest writes may be missing, and writes "
             "that were never committed may appear. Stop all old members before you restore it."
         )
-    size = f"{made.size_bytes / 2**20:.1f} MiB"
+    size = format_bytes(made.size_bytes)
     words = f"{made.file}: {made.cluster} as of revision {made.revision:,}, {size}{log_end}"
     emit(made, form, words)
 

@@ -37,6 +37,7 @@ from raycons.config import PROTOCOLS
 from raycons.errors import ArchiveError, ClusterNotFound, RayconsError
 from raycons.features.api.quorums import parse_quorums
 from raycons.runtime.cluster.ray_connection.ray_record import read_ray_record
+from raycons.util.formatting import format_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -397,7 +398,7 @@ def _clusters_table(found: Sequence[ClusterSummary]) -> Table:
             Text(each.name),
             Text(each.state, style="green" if each.state == "running" else ""),
             str(each.replicas),
-            _mebibytes(each.size_bytes),
+            format_bytes(each.size_bytes),
             format_time(each.since) if each.since is not None else "",
             Text("\n".join(each.places) or each.holder),
         )
@@ -435,7 +436,7 @@ def status_table(status: ClusterStatus) -> Group:
             f"{one.applied:,}",
             f"{one.lag:,}",
             f"{one.log_entries:,}",
-            _mebibytes(one.store_bytes),
+            format_bytes(one.store_bytes),
             str(one.pid),
             Text(one.address),
         )
@@ -453,7 +454,7 @@ def _object_lines(status: ClusterStatus) -> list[Text]:
     if copy is None or not copy.name:
         return []
     line = f"state machine {copy.name}: version {copy.version}"
-    return [Text(f"{line}, snapshot of {_mebibytes(copy.snapshot_bytes)}")]
+    return [Text(f"{line}, snapshot of {format_bytes(copy.snapshot_bytes)}")]
 
 
 def _archive_line(archive: ArchiveStatus) -> Text:
@@ -462,10 +463,6 @@ def _archive_line(archive: ArchiveStatus) -> Text:
     if archive.trouble and archive.state == "serving":
         line += f" (writes stop at {archive.max_lag_s:g} s)"
     return Text(f"{line}: {archive.trouble}", style="red") if archive.trouble else Text(line)
-
-
-def _mebibytes(size_bytes: int) -> str:
-    return f"{size_bytes / 2**20:.1f} MiB"
 
 
 def _verify(name: str | None, form: Format, timeout: float) -> int:

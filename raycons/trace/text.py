@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from raycons.charts.events import Event, Kind, describe_term
+from raycons.util.formatting import counted
 
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace
@@ -58,7 +59,7 @@ def summary(trace: Trace) -> str:
     if led:
         parts.append(f"elected: {', '.join(led)}")
     if split:
-        parts.append(f"{split} split vote{'s' if split > 1 else ''}")
+        parts.append(counted(split, "split vote"))
     return "; ".join(parts)
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from itertools import zip_longest
 
+from raycons.util.formatting import counted
 from raycons.verify.history import Operation
 from raycons.verify.violation import Violation
 
@@ -46,7 +47,7 @@ def explain(violation: Violation) -> list[str]:
 def headline(violation: Violation) -> str:
     """The violation in one line."""
     op = violation.impossible
-    count = f"{violation.of:,} operation{'s' * (violation.of != 1)}"
+    count = counted(violation.of, "operation")
     return (
         f"{violation.key}: no order of its {count} explains client {op.client}'s"
         f" `{violation.told(op)}`"
@@ -58,7 +59,7 @@ def steps(violation: Violation) -> Iterator[tuple[str, str]]:
     yield "before", violation.start
     for step, omitted in zip_longest(violation.explained, (0, *violation.omitted[1:])):
         if omitted:
-            yield "...", f"{omitted:,} more change{'s' * (omitted != 1)}"
+            yield "...", counted(omitted, "more change")
         if step:
             yield f"{step.op.client}: {violation.told(step.op)}", f"then {step.state}"
     for dead in violation.dead_ends:

@@ -116,7 +116,7 @@ def test_a_status_fits_a_terminal_and_says_what_each_column_is() -> None:
         console.print(clusters.status_table(status))
     lines = capture.get().splitlines()
     columns = "id state role term applied lag log store pid address"
-    values = "2 serving follower 17 123,456 1,042 9,876 64.0 MiB 54321 127.0.0.1:40123"
+    values = "2 serving follower 17 123,456 1,042 9,876 64 MiB 54321 127.0.0.1:40123"
     assert lines[2].split() == columns.split()
     assert lines[4].split() == values.split()
 

@@ -90,7 +90,7 @@ def render_comparison(report: PeerReport) -> RenderableType:
         figures.add_row(
             f"{row.subject}, {row.operation}",
             text(row.clients),
-            *(_format_figure(one) for one in (row.operations_per_second, row.p50_ms)),
+            *(text(msgspec.to_builtins(one)) for one in (row.operations_per_second, row.p50_ms)),
             _format_ratio(
                 row.throughput_ratio, f"as much as {row.ratios_to}" if row.ratios_to else "as much"
             ),
@@ -103,10 +103,6 @@ def render_comparison(report: PeerReport) -> RenderableType:
         promises.add_row(*promise)
     problems = {f"{row.subject}: {row.problem}": None for row in report.rows if row.problem}
     return Group(figures, promises, *problems)
-
-
-def _format_figure(figure: Spread | None) -> str:
-    return "-" if figure is None else text(msgspec.to_builtins(figure))
 
 
 def _format_ratio(ratio: Spread | None, what: str) -> str:
