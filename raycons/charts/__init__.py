@@ -4,6 +4,7 @@ chart          `Chart`, the public class, and its text for a terminal
 events         the events of a chart, and their order
 layout         arranges the events in rows
 svg            draws a chart as SVG
+markup         the SVG elements and the HTML page of all pictures
 combined       several charts in one file
 plot           line and bar plots as SVG
 grouped_bars   upright bars, side by side

@@ -1,8 +1,8 @@
 """Plots with bars, in which several series stand side by side for each category."""
 
-import html
 from collections.abc import Sequence
 
+from raycons.charts import markup
 from raycons.charts.plot import (
     BOTTOM,
     HEIGHT,
@@ -55,13 +55,10 @@ def grouped_bars(
         for point, value in zip(points, values, strict=True):
             begin = point.x - GROUP_WIDTH / 2 + place * step
             left, right, y = xs.at(begin + 0.05 * step), xs.at(begin + 0.95 * step), ys.at(point.y)
-            hint = html.escape(f"{line.name}: {point.hint or value}")
-            spread = f"M{(left + right) / 2:.1f} {ys.at(point.low):.1f}V{ys.at(point.high):.1f}"
-            drawn.append(
-                f'<g class="s{style.color}"><title>{hint}</title>'
-                f"{_bar(style, left, min(y, zero), right - left, abs(zero - y))}"
-                f'<path class="spread" d="{spread}"/></g>'
-            )
+            bar = style.bar(left, min(y, zero), right - left, abs(zero - y))
+            middle, low, high = (left + right) / 2, ys.at(point.low), ys.at(point.high)
+            spread = markup.path("spread", f"M{middle:.1f} {low:.1f}V{high:.1f}")
+            drawn.append(style.group(bar, spread, hint=f"{line.name}: {point.hint or value}"))
     return svg_element(f"{title}. {y_text.title}, by {x_title}. {'; '.join(told)}.", HEIGHT, drawn)
 
 
@@ -90,28 +87,14 @@ def grouped_rows(
         told.append(f"{line.name}: {', '.join(values) or 'no values'}")
         for point in line.points:
             y = group * point.x + NAME_HEIGHT + ROW_HEIGHT * place
-            spread = f"M{xs.at(point.low):.1f} {y + 5}H{xs.at(point.high):.1f}"
-            drawn.append(
-                f'<g class="s{style.color}"><title>{html.escape(f"{line.name}: {point.hint}")}'
-                f"</title>{_bar(style, xs.begin, y, xs.at(point.y) - xs.begin, ROW_HEIGHT - 4)}"
-                f'<path class="spread" d="{spread}"/>'
-                f'<text x="{xs.at(max(point.y, point.high)) + 5:.1f}" y="{y + 10}">'
-                f"{text.value(point.y)}</text></g>"
-            )
+            end, low, high = xs.at(point.y), xs.at(point.low), xs.at(point.high)
+            bar = style.bar(xs.begin, y, end - xs.begin, ROW_HEIGHT - 4)
+            spread = markup.path("spread", f"M{low:.1f} {y + 5}H{high:.1f}")
+            label = markup.text("", max(end, high) + 5, y + 10, text.value(point.y))
+            drawn.append(style.group(bar, spread, label, hint=f"{line.name}: {point.hint}"))
     return svg_element(f"{title}. {text.title}. {'; '.join(told)}.", height, drawn)
 
 
 def bar_mark(style: Style) -> str:
     """A sample of a bar for the legend."""
-    return (
-        f'<svg class="key s{style.color}" viewBox="0 0 30 14" aria-hidden="true">'
-        f"{_bar(style, 8, 1, 14, 12)}</svg>"
-    )
-
-
-def _bar(style: Style, x: float, y: float, width: float, height: float) -> str:
-    """Further variants of a color are paler, so they get an outline."""
-    return (
-        f'<rect class="fill bar{" pale" * bool(style.variant)}" x="{x:.1f}" y="{y:.1f}"'
-        f' width="{width:.1f}" height="{height:.1f}"{style.shade}/>'
-    )
+    return style.key(style.bar(8, 1, 14, 12))

@@ -3,13 +3,13 @@
 Their viewBox is about as wide as a phone, so that text stays readable on a narrow page.
 """
 
-import html
 import math
 import statistics
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
+from raycons.charts import markup
 from raycons.charts.units import AxisText, axis_text
 
 WIDTH, HEIGHT = 420, 270
@@ -30,7 +30,7 @@ MARKS = (
 DASHES = ("4 3", "1.5 2.5", "9 2 2 2", "12 4", "2 6", "6 2 2 2 2 2", "7 7")  # of further variants
 # Above this ratio of the largest to the smallest value, the scale is logarithmic.
 LOG_SCALE_RATIO = 20.0
-FAINT = 'opacity=".45" stroke-dasharray="2 3"'
+FAINT = {"opacity": ".45", "stroke_dasharray": "2 3"}
 
 
 class Point(NamedTuple):
@@ -54,16 +54,28 @@ class Style(NamedTuple):
     color: int
     variant: int = 0
 
-    @property
-    def dashes(self) -> str:
-        """The attribute of a line."""
-        pattern = DASHES[(self.variant - 1) % len(DASHES)]
-        return f' style="stroke-dasharray: {pattern}"' if self.variant else ""
+    def group(self, *parts: str, hint: str = "") -> str:
+        """The element that gives its color to the parts."""
+        return markup.group(f"s{self.color}", *parts, hint=hint)
 
-    @property
-    def shade(self) -> str:
-        """The attribute of a bar."""
-        return f' fill-opacity="{0.5**self.variant:.2f}"' if self.variant else ""
+    def line(self, d: str) -> str:
+        pattern = DASHES[(self.variant - 1) % len(DASHES)]
+        return markup.path("line", d, style=f"stroke-dasharray: {pattern}" if self.variant else "")
+
+    def mark(self, x: float, y: float) -> str:
+        shape = MARKS[(self.color + self.variant) % len(MARKS)]
+        return markup.path("fill", shape, transform=f"translate({x:.1f} {y:.1f})")
+
+    def bar(self, x: float, y: float, width: float, height: float, *, outlined: bool = True) -> str:
+        """Further variants of a color are paler, so they can get an outline."""
+        kind = "fill bar pale" if outlined and self.variant else "fill bar"
+        shade = f"{0.5**self.variant:.2f}" if self.variant else ""
+        return markup.rect(kind, x, y, width, height, fill_opacity=shade)
+
+    def key(self, sample: str) -> str:
+        """The element around a sample for the legend."""
+        kind = f"key s{self.color}"
+        return markup.element("svg", kind, sample, viewBox="0 0 30 14", aria_hidden="true")
 
 
 class Line(NamedTuple):
@@ -197,17 +209,15 @@ def plot(
     ys = scale([0.0, *reach] if from_zero or not reach else reach, HEIGHT - BOTTOM, TOP + 14)
     y_text = axis_text(y_title, [ys.least, ys.most])
     drawn = [*ticks_below(xs, HEIGHT, x_text, TOP + 14, x_ticks), *ticks_left(ys, y_text)]
-    for moment in moments:
-        x = xs.at(moment)
-        drawn.append(f'<path class="moment" d="M{x:.1f} {TOP + 14}V{HEIGHT - BOTTOM}"/>')
+    drawn += (markup.path("moment", f"M{xs.at(at):.1f} {TOP + 14}V{ys.begin}") for at in moments)
     earlier = {n: Line(it.earlier_name, it.earlier) for n, it in enumerate(lines) if it.earlier}
     looks = styles(lines)
     for number, line in earlier.items():
-        drawn += (f"<g {FAINT}>", *_line(looks[number], line, xs, ys, marked=marked), "</g>")
+        drawn.append(markup.group("", _line(looks[number], line, xs, ys, marked=marked), **FAINT))
     for style, line in zip(looks, lines, strict=True):
         if filled:
-            drawn.append(_area(style.color, line, xs, ys))
-        drawn += _line(style, line, xs, ys, marked=marked)
+            drawn.append(_area(style, line, xs, ys))
+        drawn.append(_line(style, line, xs, ys, marked=marked))
     return svg_element(alt_text(title, x_text, y_text, [*lines, *earlier.values()]), HEIGHT, drawn)
 
 
@@ -270,19 +280,14 @@ def bars(
     for number, (row, name) in enumerate(zip(rows, names, strict=True)):
         y = BAR * number + 16
         if not row.is_known:
-            words = f'<text class="missing" x="8" y="{y + 15}">{html.escape(row.hint)}</text>'
-            drawn += bar_name(name, y), words
+            drawn += bar_name(name, y), markup.text("missing", 8, y + 15, row.hint)
             continue
-        x = xs.at(row.x)
-        drawn.append(
-            f'<g class="s{colors[number] if colors else 0}"><title>{html.escape(row.hint)}</title>'
-            f'<rect class="fill bar" x="{min(begin, x):.1f}" y="{y + 5}" height="10"'
-            f' width="{max(abs(x - begin), 1):.1f}"/>'
-            f'<path class="spread" d="M{xs.at(row.low):.1f} {y + 10}H{xs.at(row.high):.1f}"/>'
-            f"{bar_name(name, y)}"
-            f'<text class="value" x="{xs.at(max(row.high, row.x, origin)) + 6:.1f}" y="{y + 14}">'
-            f"{text.value(row.x)}</text></g>"
-        )
+        x, style = xs.at(row.x), Style(colors[number] if colors else 0)
+        bar = style.bar(min(begin, x), y + 5, max(abs(x - begin), 1), 10)
+        spread = markup.path("spread", f"M{xs.at(row.low):.1f} {y + 10}H{xs.at(row.high):.1f}")
+        end = xs.at(max(row.high, row.x, origin))
+        label = markup.text("value", end + 6, y + 14, text.value(row.x))
+        drawn.append(style.group(bar, spread, bar_name(name, y), label, hint=row.hint))
     told = "; ".join(
         f"{name}: {text.value(row.x) if row.is_known else row.hint}"
         for name, row in zip(names, rows, strict=True)
@@ -310,116 +315,91 @@ def stacked_bars(
         for number, (part, length) in enumerate(zip(parts, row, strict=True)):
             begin, end = end, end + length
             style = Style(colors[place] if colors else 0, number)
-            drawn.append(
-                f'<g class="s{style.color}">'
-                f"<title>{html.escape(part)}: {text.value(length)}</title>"
-                f'<rect class="fill bar" x="{xs.at(begin):.1f}" y="{y + 5}" height="10"'
-                f' width="{max(xs.at(end) - xs.at(begin), 1):.1f}"{style.shade}/></g>'
-            )
+            width = max(xs.at(end) - xs.at(begin), 1)
+            bar = style.bar(xs.at(begin), y + 5, width, 10, outlined=False)
+            drawn.append(style.group(bar, hint=f"{part}: {text.value(length)}"))
     told = f"{', then '.join(parts)}. {'; '.join(names)}"
     return svg_element(f"{title}. {text.title}. {told}.", height, drawn)
 
 
 def legend_mark(style: Style, *, marked: bool = True, faint: bool = False) -> str:
     """A sample of a line for the legend."""
-    mark = _mark(style, 15, 7) if marked else ""
-    sample = f'<path class="line" d="M1 7H29"{style.dashes}/>{mark}'
-    if faint:
-        sample = f"<g {FAINT}>{sample}</g>"
-    return f'<svg class="key s{style.color}" viewBox="0 0 30 14" aria-hidden="true">{sample}</svg>'
+    sample = style.line("M1 7H29") + (style.mark(15, 7) if marked else "")
+    return style.key(markup.group("", sample, **FAINT) if faint else sample)
 
 
 def bar_name(name: str, y: int) -> str:
     """The name above a bar; a long one gets a smaller font, so that it is not clipped."""
     size = (WIDTH - 16) / (LETTER_WIDTH * max(len(name), 1))
-    style = f' style="font-size: {min(size, 12):.1f}px"' if size < 14 else ""
-    return f'<text class="name" x="8" y="{y}"{style}>{html.escape(name)}</text>'
+    style = f"font-size: {min(size, 12):.1f}px" if size < 14 else ""
+    return markup.text("name", 8, y, name, style=style)
 
 
 def budget_line(xs: Scale, height: int, text: AxisText, budget: float | None) -> Iterator[str]:
     """A vertical line at a limit, if there is one. Its label is beside the title of the axis."""
     if budget is not None:
-        yield f'<path class="moment" d="M{xs.at(budget):.1f} 0V{height - BOTTOM}"/>'
-        yield f'<path class="moment" d="M8 {height - 12}h24"/>'
-        yield f'<text class="title" x="38" y="{height - 8}">budget: {text.value(budget)}</text>'
+        yield markup.path("moment", f"M{xs.at(budget):.1f} 0V{height - BOTTOM}")
+        yield markup.path("moment", f"M8 {height - 12}h24")
+        yield markup.text("title", 38, height - 8, f"budget: {text.value(budget)}")
 
 
 def svg_element(told: str, height: int, drawn: Sequence[str]) -> str:
     """The element around a plot, with `told` as its text alternative."""
-    return (
-        f'<svg viewBox="0 0 {WIDTH} {height}" role="img" aria-label="{html.escape(told)}">'
-        f"{''.join(drawn)}</svg>"
-    )
+    box = f"0 0 {WIDTH} {height}"
+    return markup.element("svg", "", *drawn, viewBox=box, role="img", aria_label=told)
 
 
 def ticks_left(ys: Scale, text: AxisText) -> Iterator[str]:
     """The y axis, with its grid lines."""
-    size = ' style="font-size: 10.5px"' * text.has_own_units
+    size = "font-size: 10.5px" * text.has_own_units
     for value in ticks(ys):
         y = ys.at(value)
-        yield f'<path class="grid" d="M{LEFT} {y:.1f}H{WIDTH - RIGHT}"/>'
-        yield f'<text class="end" x="{LEFT - 6}" y="{y + 4:.1f}"{size}>{text.tick(value)}</text>'
-    yield f'<text class="title" x="4" y="{TOP + 1}">{html.escape(text.title)}</text>'
+        yield markup.path("grid", f"M{LEFT} {y:.1f}H{WIDTH - RIGHT}")
+        yield markup.text("end", LEFT - 6, y + 4, text.tick(value), style=size)
+    yield markup.text("title", 4, TOP + 1, text.title)
 
 
 def ticks_below(
     xs: Scale, height: int, text: AxisText, top: int, values: Sequence[float] = ()
 ) -> Iterator[str]:
     """The x axis, with grid lines up to `top`."""
-    taken = -math.inf
+    taken, base = -math.inf, height - BOTTOM
     for value in values or ticks(xs):
         x, words = xs.at(value), text.tick(value)
-        yield f'<path class="grid" d="M{x:.1f} {top}V{height - BOTTOM}"/>'
+        yield markup.path("grid", f"M{x:.1f} {top}V{base}")
         if text.categories:  # unlike a number, a name that is left out cannot be inferred
             # Names that would overlap alternate between two lines, and then shrink.
-            room = (
-                (xs.end - xs.begin)
-                / len(values)
-                / (LETTER_WIDTH * max(1, *map(len, text.categories)))
-            )
+            longest = max(1, *map(len, text.categories))
+            room = (xs.end - xs.begin) / len(values) / (LETTER_WIDTH * longest)
             lines = 1 if room >= 10 else 2
-            style = f' style="font-size: {min(lines * room, 10.5):.1f}px"' * (room < 14)
-            yield _tick_label(words, x, height - BOTTOM + 14 + 11 * (round(value) % lines), style)
+            size = f"font-size: {min(lines * room, 10.5):.1f}px" * (room < 14)
+            y = base + 14 + 11 * (round(value) % lines)
+            yield markup.text("middle", x, y, words, style=size)
         elif x - 4 * len(words) > taken:
-            yield _tick_label(words, x, height - BOTTOM + 16)
+            yield markup.text("middle", x, base + 16, words)
             taken = x + 4 * len(words)
-    title = html.escape(text.title)
-    yield f'<text class="title end" x="{xs.end:.0f}" y="{height - 8}">{title}</text>'
+    yield markup.text("title end", round(xs.end), height - 8, text.title)
 
 
-def _tick_label(words: str, x: float, y: int, style: str = "") -> str:
-    return f'<text class="middle" x="{x:.1f}" y="{y}"{style}>{html.escape(words)}</text>'
-
-
-def _line(style: Style, line: Line, xs: Scale, ys: Scale, *, marked: bool) -> Iterator[str]:
+def _line(style: Style, line: Line, xs: Scale, ys: Scale, *, marked: bool) -> str:
     runs = [list(run) for known, run in groupby(line.points, lambda one: one.is_known) if known]
-    path = "".join(
-        "M" + "L".join(f"{xs.at(point.x):.1f} {ys.at(point.y):.1f}" for point in run)
-        for run in runs
-    )
-    yield f'<g class="s{style.color}"><path class="line" d="{path}"{style.dashes}/>'
+    drawn = [style.line("".join(_through(run, xs, ys) for run in runs))]
     for run in runs:
         is_isolated = len(run) == 1 < len(line.points)  # no line would show it
         for point in run if marked or is_isolated else ():
-            x, y = xs.at(point.x), ys.at(point.y)
-            low, high = ys.at(point.low), ys.at(point.high)
-            yield (
-                f"<g><title>{html.escape(point.hint)}</title>"
-                f'<path class="spread" d="M{x:.1f} {low:.1f}V{high:.1f}"/>'
-                f"{_mark(style, x, y)}</g>"
-            )
-    yield "</g>"
+            x, y, low, high = xs.at(point.x), ys.at(point.y), ys.at(point.low), ys.at(point.high)
+            spread = markup.path("spread", f"M{x:.1f} {low:.1f}V{high:.1f}")
+            drawn.append(markup.group("", spread, style.mark(x, y), hint=point.hint))
+    return style.group(*drawn)
 
 
-def _area(number: int, line: Line, xs: Scale, ys: Scale) -> str:
-    path = "L".join(f"{xs.at(point.x):.1f} {ys.at(point.y):.1f}" for point in line.points)
+def _area(style: Style, line: Line, xs: Scale, ys: Scale) -> str:
     below = f"V{HEIGHT - BOTTOM}H{xs.at(line.points[0].x):.1f}z"
-    return f'<g class="s{number}"><path class="fill area" d="M{path}{below}"/></g>'
+    return style.group(markup.path("fill area", _through(line.points, xs, ys) + below))
 
 
-def _mark(style: Style, x: float, y: float) -> str:
-    shape = MARKS[(style.color + style.variant) % len(MARKS)]
-    return f'<path class="fill" transform="translate({x:.1f} {y:.1f})" d="{shape}"/>'
+def _through(points: Iterable[Point], xs: Scale, ys: Scale) -> str:
+    return "M" + "L".join(f"{xs.at(point.x):.1f} {ys.at(point.y):.1f}" for point in points)
 
 
 def _linear(least: float, most: float, begin: float, end: float) -> Scale:

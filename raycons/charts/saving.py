@@ -15,8 +15,6 @@ from raycons.util.formatting import listed
 
 PICTURE_FORMATS = (".svg", ".png", ".pdf")
 PNG_SCALE = 2  # device pixels per pixel of the SVG
-FONT = "font-family: Arial, Helvetica, 'Liberation Sans', sans-serif"  # all of the same widths
-BACKGROUND = '<rect class="paper" width="100%" height="100%" fill="#fff"/>'
 
 
 def save_picture(svg: str, path: str | os.PathLike[str]) -> None:

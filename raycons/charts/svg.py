@@ -1,13 +1,12 @@
 """Draws a chart as SVG, without external resources."""
 
-import html
+import math
 import re
 from collections.abc import Iterator
 
+from raycons.charts import markup
 from raycons.charts.events import Kind
 from raycons.charts.layout import Arrow, Layout, Mark
-from raycons.charts.saving import BACKGROUND, FONT
-from raycons.util.formatting import printable
 
 LEFT, TOP, ROW, FOOT = 92, 74, 26, 26  # pixels: for the times, the names, a row, and the bottom
 CHARACTER_WIDTH = 6.3  # the approximate width of a letter in a message
@@ -43,8 +42,7 @@ DARK = {  # the replacements of colours on a dark page
     "#fff1c4": "#4a3d14", "#b8860b": "#e0b040", "#2e8b57": "#6fd39b",
 }  # fmt: skip
 
-# In a notebook the picture is part of the page, so these rules must not affect other elements.
-STYLE = "".join(f".{NAME} {rule}\n" for rule in f"text {{ {FONT} }}{RULES}".splitlines())
+STYLE = markup.style_sheet(RULES, NAME)
 THEMED_STYLE = f".{NAME}:root {{ color-scheme: light dark }}\n" + re.sub(
     r"(\w+): (#\w+)", lambda m: f"{m[0]}; {m[1]}: light-dark({m[2]}, {DARK[m[2]]})", STYLE
 )
@@ -55,20 +53,15 @@ def themed(picture: str) -> str:
     return picture.replace(STYLE, THEMED_STYLE, 1)
 
 
-def text_with_halo(kind: str, position: str, words: str) -> str:
+def text_with_halo(kind: str, x: float, y: float, words: str, anchor: str = "") -> str:
     """A text that stays readable in front of lines."""
-    rest = f"{position}>{escape(words)}</text>"
-    return f'<text class="{kind} halo" {rest}<text class="{kind}" {rest}'
+    layers = (markup.text(it, x, y, words, text_anchor=anchor) for it in (f"{kind} halo", kind))
+    return "".join(layers)
 
 
 def svg(rows: Layout, title: str = "") -> str:
     """The chart as SVG."""
     return _Drawing(rows, title).render()
-
-
-def escape(words: str) -> str:
-    """The text with escapes for SVG."""
-    return html.escape(printable(words))
 
 
 class _Drawing:
@@ -92,24 +85,17 @@ class _Drawing:
 
     def render(self) -> str:
         """The whole picture, with the lifelines behind and the texts in front."""
-        height = self.bottom + FOOT
-        size = f'width="{self.width:.0f}" height="{height}"'
-        return "\n".join(
-            [
-                f'<svg xmlns="http://www.w3.org/2000/svg" {size}'
-                f' viewBox="0 0 {self.width:.0f} {height}" role="img" class="{NAME}">',
-                f"<title>{escape(self.title or 'message-sequence chart')}</title>",
-                f"<style>\n{STYLE}</style>",
-                BACKGROUND,
-                f'<text class="title" x="12" y="24">{escape(self.title)}</text>',
-                *self._lifelines(),
-                *self._times(),
-                *(line for arrow in self.rows.arrows for line in self._line(arrow)),
-                *(line for mark in self.rows.marks for line in self._mark(mark)),
-                *(self._label(arrow) for arrow in self.rows.arrows),
-                "</svg>\n",
-            ]
-        )
+        parts = [
+            markup.text("title", 12, 24, self.title),
+            *self._lifelines(),
+            *self._times(),
+            *map(self._line, self.rows.arrows),
+            *map(self._mark, self.rows.marks),
+            *map(self._label, self.rows.arrows),
+        ]
+        box = 0, 0, round(self.width), self.bottom + FOOT
+        title = self.title or "message-sequence chart"
+        return markup.picture(NAME, box, STYLE, *parts, hint=title, role="img")
 
     def _y(self, row: int) -> float:
         return TOP + ROW * (row + 0.75)
@@ -118,28 +104,22 @@ class _Drawing:
         for name, x in self.x.items():
             head = f"{name} {self.rows.roles[name]}" if name in self.rows.roles else name
             half = max(22.0, len(head) * 4.2 + 10)
-            yield (
-                f'<rect class="head" x="{x - half:.1f}" y="38" width="{2 * half:.1f}" height="24"'
-                f' rx="4"/><text class="name" x="{x:.1f}" y="55">{escape(head)}</text>'
-            )
+            yield markup.rect("head", x - half, 38, 2 * half, 24, rx=4)
+            yield markup.text("name", x, 55, head)
             begin, kind = 62.0, "life"
             for mark in self.rows.marks:
                 changes = {Kind.CRASHED: "down", Kind.RESTARTED: "life"}
                 if mark.actor == name and mark.kind in changes:
-                    yield self._lifeline_segment(kind, x, begin, self._y(mark.row))
+                    yield markup.line(kind, x, begin, x, self._y(mark.row))
                     begin, kind = self._y(mark.row), changes[mark.kind]
-            yield self._lifeline_segment(kind, x, begin, self.bottom + 12)
-
-    def _lifeline_segment(self, kind: str, x: float, begin: float, end: float) -> str:
-        return f'<line class="{kind}" x1="{x:.1f}" x2="{x:.1f}" y1="{begin:.1f}" y2="{end:.1f}"/>'
+            yield markup.line(kind, x, begin, x, self.bottom + 12)
 
     def _times(self) -> Iterator[str]:
         before = ""
         for row, seconds in enumerate(self.rows.times_s):
             shown = f"{seconds * 1000:,.2f} ms"
             if shown != before:
-                y = self._y(row) + 4
-                yield f'<text class="time" x="{LEFT - 16}" y="{y:.1f}">{shown}</text>'
+                yield markup.text("time", LEFT - 16, self._y(row) + 4, shown)
             before = shown
 
     def _arrow_ends(self, arrow: Arrow) -> tuple[float, float, float, float]:
@@ -149,33 +129,19 @@ class _Drawing:
             x2 = x1 + (x2 - x1) * LOST_AT
         return x1, y1, x2, y2
 
-    def _line(self, arrow: Arrow) -> Iterator[str]:
+    def _line(self, arrow: Arrow) -> str:
         x1, y1, x2, y2 = self._arrow_ends(arrow)
         hint = f"{arrow.source} to {arrow.target}: {arrow.text}"
         if arrow.lost:
-            yield (
-                f"<g><title>{escape(hint)}, lost</title>"
-                f'<line class="lost" x1="{x1:.1f}" y1="{y1:.1f}" x2="{x2:.1f}" y2="{y2:.1f}"/>'
-                f"{_cross(x2, y2, 5)}</g>"
-            )
-            return
-        side = 1 if x2 > x1 else -1
-        length = max(((x2 - x1) ** 2 + (y2 - y1) ** 2) ** 0.5, 1.0)
+            shaft = markup.line("lost", x1, y1, x2, y2)
+            return markup.group("", shaft, _cross(x2, y2, 5), hint=f"{hint}, lost")
+        length = max(math.hypot(x2 - x1, y2 - y1), 1.0)
         dx, dy = (x2 - x1) / length, (y2 - y1) / length
-        back_x, back_y = x2 - 9 * dx, y2 - 9 * dy
-        points = " ".join(
-            f"{x:.1f},{y:.1f}"
-            for x, y in (
-                (x2, y2),
-                (back_x - 4 * dy * side, back_y + 4 * dx * side),
-                (back_x + 4 * dy * side, back_y - 4 * dx * side),
-            )
-        )
-        yield (
-            f"<g><title>{escape(hint)}</title>"
-            f'<line class="arrow" x1="{x1:.1f}" y1="{y1:.1f}" x2="{back_x:.1f}" y2="{back_y:.1f}"/>'
-            f'<polygon class="point" points="{points}"/></g>'
-        )
+        x, y = x2 - 9 * dx, y2 - 9 * dy  # the base of the arrowhead
+        corners = (x2, y2), (x - 4 * dy, y + 4 * dx), (x + 4 * dy, y - 4 * dx)
+        points = " ".join(f"{a:.1f},{b:.1f}" for a, b in corners)
+        head = markup.element("polygon", "point", points=points)
+        return markup.group("", markup.line("arrow", x1, y1, x, y), head, hint=hint)
 
     def _label(self, arrow: Arrow) -> str:
         """The text below the end of its arrow."""
@@ -183,7 +149,7 @@ class _Drawing:
         x, anchor = self._label_position(arrow)
         kind = "words gone" if arrow.lost else "words"
         text = f"{arrow.text} (lost)" if arrow.lost else arrow.text
-        return text_with_halo(kind, f'x="{x:.1f}" y="{y + 11:.1f}" text-anchor="{anchor}"', text)
+        return text_with_halo(kind, x, y + 11, text, anchor)
 
     def _label_position(self, arrow: Arrow) -> tuple[float, str]:
         """The position of a text: towards the arrow's source, but never over the times."""
@@ -194,23 +160,17 @@ class _Drawing:
             return float(LEFT), "start"
         return x2 - 6, "end"
 
-    def _mark(self, mark: Mark) -> Iterator[str]:
+    def _mark(self, mark: Mark) -> str:
         x, y = self.x[mark.actor], self._y(mark.row)
         if mark.kind is Kind.CHOSEN:
             half = max(26.0, len(mark.text) * CHARACTER_WIDTH * 0.58 + 8)
-            yield (
-                f'<rect class="chosen" x="{x - half:.1f}" y="{y - 8.5:.1f}" width="{2 * half:.1f}"'
-                f' height="18" rx="9"/><text class="strong" x="{x:.1f}" y="{y + 4.5:.1f}">'
-                f"{escape(mark.text)}</text>"
-            )
-            return
+            frame = markup.rect("chosen", x - half, y - 8.5, 2 * half, 18, rx=9)
+            return frame + markup.text("strong", x, y + 4.5, mark.text)
         if mark.kind is Kind.CRASHED:
-            yield _cross(x, y, 7)
-        else:
-            kind = "again" if mark.kind is Kind.RESTARTED else "note"
-            yield f'<circle class="{kind}" cx="{x:.1f}" cy="{y:.1f}" r="5"/>'
-        tone = "words gone" if mark.kind is Kind.CRASHED else "words"
-        yield text_with_halo(tone, f'x="{x + 11:.1f}" y="{y + 4:.1f}"', mark.text)
+            return _cross(x, y, 7) + text_with_halo("words gone", x + 11, y + 4, mark.text)
+        kind = "again" if mark.kind is Kind.RESTARTED else "note"
+        dot = markup.element("circle", kind, cx=x, cy=y, r=5)
+        return dot + text_with_halo("words", x + 11, y + 4, mark.text)
 
 
 def _width(arrow: Arrow) -> float:
@@ -218,7 +178,5 @@ def _width(arrow: Arrow) -> float:
 
 
 def _cross(x: float, y: float, size: int) -> str:
-    return (
-        f'<path class="cross" d="M{x - size:.1f} {y - size:.1f}l{2 * size} {2 * size}'
-        f'm0 {-2 * size}l{-2 * size} {2 * size}"/>'
-    )
+    d = f"M{x - size:.1f} {y - size:.1f}l{2 * size} {2 * size}m0 {-2 * size}l{-2 * size} {2 * size}"
+    return markup.path("cross", d)

@@ -3,7 +3,7 @@
 import re
 from importlib.resources import files
 
-from raycons.charts.saving import FONT
+from raycons.charts.markup import style_sheet
 
 
 def _read(*names: str) -> str:
@@ -20,8 +20,7 @@ SCRIPT = _script("trace.js")
 STEPS_SCRIPT, STEPS_STYLE = _script("steps.js"), _read("player.css", "steps.css")
 
 _PAGE, _TIMELINE = _read("player.css", "trace.css"), _read("timeline.css")
-_RULES = [f"text {{ {FONT} }}", *_TIMELINE.splitlines()[1:]]
-_SCOPED = "".join(f".raycons-timeline {rule}\n" for rule in _RULES)
+_SCOPED = style_sheet(_TIMELINE.partition("\n")[2], "raycons-timeline")  # without its comment
 _LIGHT = dict(re.findall(r"(--[\w-]+): light-dark\((#\w+)", _PAGE))
 
 STYLE = _PAGE + _SCOPED  # for browsers

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import combinations
 from typing import TYPE_CHECKING
 
-from raycons.charts.svg import escape
+from raycons.charts import markup
 from raycons.trace.links import LinkFaults, describe_faults, link_spans, link_style
 from raycons.trace.spans import REMOVED, spans
 from raycons.trace.time_scale import TimeScale, percent
@@ -24,38 +24,30 @@ def height(trace: Trace) -> int:
     return HEAD + SIZE + 5 if link_spans(trace.events, trace.end_s) else 0
 
 
-def draw(trace: Trace, scale: TimeScale, top: int, kind: str, width: float) -> Iterator[str]:
+def draw(trace: Trace, scale: TimeScale, top: int, kind: str, width: float) -> str:
     """The row, in the version for one width. Where graphs would overlap, the longer time wins."""
     found = link_spans(trace.events, trace.end_s)
     if not found:
-        return
+        return ""
     styles = {link_style(fault) for span in found for fault in span.faults.values()}
     note = "; ".join(words for style, words in NOTES.items() if style in styles)
     if kind == "wide" and any((b, a) not in span.faults for span in found for a, b in span.faults):
         note += "; if one-way, at the receiver's end"
-    yield (
-        f'<g class="{kind}"><text class="name" x="1" y="{top + 12}">links</text>'
-        f'<text class="soft" x="42" y="{top + 12}">{note}</text>'
-    )
+    drawn = [markup.text("name", 1, top + 12, "links"), markup.text("soft", 42, top + 12, note)]
     room = SIZE / width
     graphs: dict[float, str] = {}
     for span in sorted(found, key=lambda span: span.begin_s - span.end_s):
         begin, end = scale.position(span.begin_s), scale.position(span.end_s)
-        yield (
-            f'<rect class="faulty" x="{percent(begin)}" y="{top + HEAD}" height="{SIZE}"'
-            f' width="{percent(end - begin)}"><title>{escape(describe_faults(span.faults))}</title>'
-            "</rect>"
-        )
+        x, length, hint = percent(begin), percent(end - begin), describe_faults(span.faults)
+        drawn.append(markup.rect("faulty", x, top + HEAD, length, SIZE, hint=hint))
         middle = min(max((begin + end) / 2, room / 2), 1 - room / 2)
         if all(abs(middle - taken) >= room for taken in graphs):
             members = _present(trace, span.begin_s, span.end_s)
             graphs[middle] = "".join(_graph(members, span.faults))
     for middle, graph in graphs.items():
-        yield (
-            f'<g transform="translate({-SIZE / 2} {top + HEAD})"><svg x="{percent(middle)}"'
-            f' width="{SIZE}" height="{SIZE}">{graph}</svg></g>'
-        )
-    yield "</g>"
+        placed = markup.element("svg", "", graph, x=percent(middle), width=SIZE, height=SIZE)
+        drawn.append(markup.group("", placed, transform=f"translate({-SIZE / 2} {top + HEAD})"))
+    return markup.group(kind, *drawn)
 
 
 def _present(trace: Trace, begin_s: float, end_s: float) -> list[str]:
@@ -79,9 +71,7 @@ def _graph(members: Sequence[str], faults: LinkFaults) -> Iterator[str]:
         middle = (a[0] + b[0]) / 2, (a[1] + b[1]) / 2
         lines = [(a, b, forth)] if forth == back else [(a, middle, back), (middle, b, forth)]
         for (x1, y1), (x2, y2), fault in lines:
-            yield f'<path class="{link_style(fault)}" d="M{x1:.1f} {y1:.1f}L{x2:.1f} {y2:.1f}"/>'
+            yield markup.path(link_style(fault), f"M{x1:.1f} {y1:.1f}L{x2:.1f} {y2:.1f}")
     for name, (x, y) in places.items():
-        yield (
-            f'<g class="node"><circle cx="{x:.1f}" cy="{y:.1f}" r="{NODE}"/>'
-            f'<text x="{x:.1f}" y="{y + 3.5:.1f}">{escape(name)}</text></g>'
-        )
+        circle = markup.element("circle", "", cx=x, cy=y, r=NODE)
+        yield markup.group("node", circle, markup.text("", x, y + 3.5, name))

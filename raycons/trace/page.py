@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from raycons.charts import markup
 from raycons.charts.events import Kind
 from raycons.charts.saving import data_uri
 from raycons.trace import timeline
@@ -68,14 +69,4 @@ def _plain(value: object) -> object:
 
 def document(trace: Trace) -> str:
     """The trace as a complete page."""
-    return standalone("Trace", html(trace))
-
-
-def standalone(title: str, body: str) -> str:
-    """A complete page around a part of one."""
-    return (
-        f'<!doctype html><html lang="en"><head><meta charset="utf-8"><title>{escape(title)}</title>'
-        '<meta name="viewport" content="width=device-width, initial-scale=1">'
-        "<style>:root { color-scheme: light dark; background: light-dark(#fff, #15191f) }</style>"
-        f"</head><body>{body}</body></html>\n"
-    )
+    return markup.page("Trace", html(trace))

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from raycons.charts.markup import preformatted
 from raycons.trace.assets import STEPS_SCRIPT, STEPS_STYLE
 from raycons.trace.page import player_attributes
 
@@ -81,8 +82,3 @@ def html(scene: Scene, headline: str, sections: Mapping[str, str]) -> str:
         f'<style>{STEPS_STYLE}</style>{preformatted(headline)}<ul class="marks">{marks}</ul>'
         f'<div class="static">{static}</div><script>{STEPS_SCRIPT}</script></div>'
     )
-
-
-def preformatted(text: str) -> str:
-    """Plain text as HTML."""
-    return f'<pre style="white-space: pre-wrap">{escape(text)}</pre>'

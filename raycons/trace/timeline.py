@@ -10,12 +10,12 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from raycons.charts import markup
 from raycons.charts.events import LOCAL_IO, Kind, describe_term, term_noun
 from raycons.charts.plot import round_step
 from raycons.charts.style import LIGHT
-from raycons.charts.svg import escape
 from raycons.trace import link_row
 from raycons.trace.assets import PLAIN_STYLE, STYLE, THEMED_STYLE
 from raycons.trace.spans import (
@@ -35,12 +35,16 @@ from raycons.trace.time_scale import TimeScale, make_time_scale, percent
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace
 
+type Look = tuple[str, str]  # a CSS class, and a color unless the class has one
+
+NAME = "raycons-timeline"
 ROW, BAR, TOP = 42, 20, 8  # pixels: the heights of a member, its bar, and the top margin
 CHARACTER_WIDTH = 6.6  # the approximate width of a letter
 WIDTHS = {"narrow": 330.0, "wide": 700.0}  # the minimum widths of the two versions
 TICK_SPACING = 58.0  # pixels between two times on the axis
 SAVED_WIDTH, MARGIN = 800, 10  # pixels
 LEGEND_LINE = 16
+STRETCHED = "time is stretched here"
 STYLED_ROLES = ("leader", "candidate", "pre-candidate", "follower", DOWN, REMOVED)
 MIN_COMMIT_GAP = 0.002  # the minimum distance between two commits, as a share of the width
 
@@ -68,11 +72,9 @@ def svg(trace: Trace) -> str:
 
 def responsive_svg(trace: Trace) -> str:
     """The picture for browsers only, which adapts to the width and the colors of its page."""
-    return (
-        f'<svg xmlns="http://www.w3.org/2000/svg" class="raycons-timeline" role="img"'
-        f' width="100%" height="{height(trace)}" aria-label="{escape(alt_text(trace))}">'
-        f"<style>{STYLE}</style>{''.join(_parts(trace, WIDTHS))}</svg>"
-    )
+    parts = f"<style>{STYLE}</style>", *_parts(trace, WIDTHS)
+    frame: dict[str, Any] = {"xmlns": markup.NAMESPACE, "width": "100%", "height": height(trace)}
+    return markup.element("svg", NAME, *parts, **frame, role="img", aria_label=alt_text(trace))
 
 
 def plain_svg(
@@ -84,14 +86,8 @@ def plain_svg(
 ) -> str:
     """A picture of these parts, with a margin, and with pixels instead of percentages."""
     body = re.sub(r'"([\d.]+)%"', lambda m: f'"{float(m[1]) * width / 100:.2f}"', "".join(parts))
-    width, height = left + width + MARGIN, height + 2 * MARGIN
-    size = f'width="{width}" height="{height}"'
-    return (
-        f'<svg xmlns="http://www.w3.org/2000/svg" class="raycons-timeline" role="img" {size}'
-        f' viewBox="-{left} -{MARGIN} {width} {height}" aria-label="{escape(description)}">'
-        f'<style>{PLAIN_STYLE}</style><rect class="paper" x="-{left}" y="-{MARGIN}" {size}'
-        f' fill="#fff"/>{body}</svg>\n'
-    )
+    box = -left, -MARGIN, left + width + MARGIN, height + 2 * MARGIN
+    return markup.picture(NAME, box, PLAIN_STYLE, body, role="img", aria_label=description)
 
 
 def themed(plain: str) -> str:
@@ -113,10 +109,8 @@ def _parts(trace: Trace, kinds: Collection[str]) -> Iterator[str]:
         yield from legend(trace, bottom + 40, kind)
         if any(one.slow for one in scale.stretches):
             y = bottom + 40 + legend_height(trace, kind)
-            yield (
-                f'<g class="{kind}"><rect class="slow" x="1" y="{y - 9}" width="10" height="10"/>'
-                f'<text class="soft" x="15" y="{y}">time is stretched here</text></g>'
-            )
+            sample = markup.rect("slow", 1, y - 9, 10, 10)
+            yield markup.group(kind, sample, markup.text("soft", 15, y, STRETCHED))
 
 
 def member_rows(trace: Trace, scale: TimeScale, top: int, kinds: Collection[str]) -> Iterator[str]:
@@ -137,51 +131,45 @@ def member_rows(trace: Trace, scale: TimeScale, top: int, kinds: Collection[str]
         elif scale.position(one.end_s) - scale.position(one.begin_s) >= MIN_COMMIT_GAP:
             yield _box(one, "sync", edge - 2, 2, scale)
     for kind in kinds:
-        yield from link_row.draw(trace, scale, top + ROW * len(tops), kind, WIDTHS[kind])
+        yield link_row.draw(trace, scale, top + ROW * len(tops), kind, WIDTHS[kind])
 
 
 def heading(name: str, note: str, y: int) -> str:
     """The name of a row, followed by a note."""
     if not note:
-        return f'<text class="name" x="1" y="{y}">{escape(name)}</text>'
-    return (
-        f'<text x="1" y="{y}"><tspan class="name">{escape(name)}</tspan>'
-        f'<tspan class="soft" dx="8">{escape(note)}</tspan></text>'
-    )
+        return markup.text("name", 1, y, name)
+    first = markup.element("tspan", "name", markup.escape(name))
+    second = markup.element("tspan", "soft", markup.escape(note), dx=8)
+    return markup.element("text", "", first, second, x=1, y=y)
 
 
 def _tops(trace: Trace, top: int) -> dict[str, int]:
     return {name: top + ROW * place for place, name in enumerate(trace.members)}
 
 
-def _role_styles(trace: Trace) -> dict[str, str]:
-    """The attributes that color each role that occurs, in the order of the legend."""
+def _role_styles(trace: Trace) -> dict[str, Look]:
+    """The look of each role that occurs, in the order of the legend."""
     seen = {span.role for span in displayed_spans(trace)}
-    styles = {role: f'class="{role}"' for role in STYLED_ROLES if role in seen}
+    styles = {role: (role, "") for role in STYLED_ROLES if role in seen}
     for number, role in enumerate(sorted(seen - styles.keys()), 2):  # not blue or orange first
-        styles[role] = f'class="other" fill="{LIGHT[number % len(LIGHT)]}"'
+        styles[role] = "other", LIGHT[number % len(LIGHT)]
     return styles
 
 
 def _eventful_bands(scale: TimeScale, bottom: int) -> Iterator[str]:
     for one in scale.stretches:
         if one.slow:
-            yield (
-                f'<rect class="slow" x="{percent(one.begin)}" y="0"'
-                f' width="{percent(one.end - one.begin)}" height="{bottom}">'
-                "<title>time is stretched here</title></rect>"
-            )
+            x, width = percent(one.begin), percent(one.end - one.begin)
+            yield markup.rect("slow", x, 0, width, bottom, hint=STRETCHED)
 
 
-def _bar(span: RoleSpan, style: str, y: int, scale: TimeScale, kinds: Collection[str]) -> str:
+def _bar(span: RoleSpan, look: Look, y: int, scale: TimeScale, kinds: Collection[str]) -> str:
     begin, end = scale.position(span.begin_s), scale.position(span.end_s)
     hint = f"{span.member}: {span.words}, from {span.begin_s:.4f} to {span.end_s:.4f} s"
     hint += f" ({span.reason})" if span.reason else ""
-    return (
-        f"<g {style}><title>{escape(hint)}</title>"
-        f'<rect x="{percent(begin)}" y="{y}" width="{percent(end - begin)}" height="{BAR}"/>'
-        f"{''.join(_fitting_label(span, begin, end, y + 14, kinds))}</g>"
-    )
+    bar = markup.rect("", percent(begin), y, percent(end - begin), BAR)
+    labels = _fitting_label(span, begin, end, y + 14, kinds)
+    return markup.group(look[0], bar, *labels, fill=look[1], hint=hint)
 
 
 def _fitting_label(
@@ -191,30 +179,26 @@ def _fitting_label(
         room = (end - begin) * WIDTHS[kind] - 8
         choices = (span.words, describe_term(span.term) if span.term else "", span.term)
         if text := next((each for each in choices if len(each) * CHARACTER_WIDTH <= room), ""):
-            yield f'<text class="{kind}" x="{percent(begin)}" dx="4" y="{y}">{escape(text)}</text>'
+            yield markup.text(kind, percent(begin), y, text, dx=4)
 
 
 def _box(span: Outage, style: str, y: int, height: int, scale: TimeScale) -> str:
     begin, end = scale.position(span.begin_s), scale.position(span.end_s)
     hint = f"{span.member}: {span.text}, {span.begin_s:.4f} to {span.end_s:.4f} s"
-    return (
-        f'<rect class="{style}" x="{percent(begin)}" y="{y}" width="{percent(end - begin)}"'
-        f' height="{height}"><title>{escape(hint)}</title></rect>'
-    )
+    return markup.rect(style, percent(begin), y, percent(end - begin), height, hint=hint)
 
 
 def _commits(trace: Trace, scale: TimeScale, y: int) -> Iterator[str]:
     """A line for each advance of the commit index."""
     if any(event.kind is Kind.COMMITTED for event in trace.events):
-        yield f'<text class="soft" x="1" y="{y + 10}">committed</text>'
+        yield markup.text("soft", 1, y + 10, "committed")
     highest, taken = 0, -1.0
     for event in trace.events:
         if event.kind is Kind.COMMITTED and event.index > highest:
             highest = event.index
             place = scale.position(event.at_s)
             if place - taken >= MIN_COMMIT_GAP and event.at_s > trace.begin_s:
-                x = percent(place)
-                yield f'<line class="commit" x1="{x}" x2="{x}" y1="{y + 14}" y2="{y + 21}"/>'
+                yield markup.line("commit", percent(place), y + 14, percent(place), y + 21)
                 taken = place
 
 
@@ -222,10 +206,7 @@ def _message_lines(trace: Trace, scale: TimeScale, tops: dict[str, int]) -> Iter
     """A line for each sent or received message, for traces without roles."""
     for event in (each for each in trace.events if each.kind not in LOCAL_IO):
         x, y = percent(scale.position(event.at_s)), tops[event.actor] + 17
-        yield (
-            f'<line class="letter" x1="{x}" x2="{x}" y1="{y}" y2="{y + BAR}">'
-            f"<title>{escape(describe_event(event))}</title></line>"
-        )
+        yield markup.line("letter", x, y, x, y + BAR, describe_event(event))
 
 
 def time_axis(scale: TimeScale, y: int, kind: str) -> Iterator[str]:
@@ -242,22 +223,17 @@ def time_axis(scale: TimeScale, y: int, kind: str) -> Iterator[str]:
             if x - taken >= TICK_SPACING and x <= width - TICK_SPACING / 2:
                 taken = x
                 place = percent(x / width)
-                yield (
-                    f'<g class="{kind}"><line class="tick" x1="{place}" x2="{place}" y1="{y - 14}"'
-                    f' y2="{y - 10}"/><text class="soft" x="{place}" y="{y}">{at_s:.{digits}f} s'
-                    "</text></g>"
-                )
+                label = markup.text("soft", place, y, f"{at_s:.{digits}f} s")
+                yield markup.group(kind, markup.line("tick", place, y - 14, place, y - 10), label)
 
 
 def legend(trace: Trace, y: int, kind: str, more: Mapping[str, str] = {}) -> Iterator[str]:
     """The colors of the roles that occur, the meaning of a dashed frame, and `more` classes."""
-    for name, style, x, line in _legend_entries(trace, kind, more):
+    for name, (style, color), x, line in _legend_entries(trace, kind, more):
         base = y + LEGEND_LINE * line
-        yield (
-            f'<g class="{kind}"><g {style}><rect x="{x:.0f}" y="{base - 9}" width="10" height="10"'
-            f' rx="{5 * (name in more)}"/></g>'
-            f'<text class="soft" x="{x + 14:.0f}" y="{base}">{escape(name)}</text></g>'
-        )
+        square = markup.rect("", round(x), base - 9, 10, 10, rx=5 * (name in more))
+        label = markup.text("soft", round(x + 14), base, name)
+        yield markup.group(kind, markup.group(style, square, fill=color), label)
 
 
 def legend_height(trace: Trace, kind: str, more: Mapping[str, str] = {}) -> int:
@@ -268,7 +244,7 @@ def legend_height(trace: Trace, kind: str, more: Mapping[str, str] = {}) -> int:
 
 def _legend_entries(
     trace: Trace, kind: str, more: Mapping[str, str]
-) -> Iterator[tuple[str, str, float, int]]:
+) -> Iterator[tuple[str, Look, float, int]]:
     styles = _role_styles(trace)
     reasons = {
         "reaches no majority" if event.text.startswith("cut off from") else event.words
@@ -276,11 +252,11 @@ def _legend_entries(
         if event.kind is Kind.CUT
     }
     if reasons:
-        styles[", or ".join(sorted(reasons))] = 'class="cut"'
+        styles[", or ".join(sorted(reasons))] = "cut", ""
     kinds = {event.kind for event in trace.events}
     disks = {Kind.DISK: "slow disk", Kind.SYNC: "sync"}
     classes = {name: name.replace(" ", "-") for each, name in disks.items() if each in kinds}
-    styles |= {name: f'class="{style}"' for name, style in {**classes, **more}.items()}
+    styles |= {name: (style, "") for name, style in {**classes, **more}.items()}
     x, line = 1.0, 0
     for name, style in styles.items():
         width = 30 + len(name) * CHARACTER_WIDTH * 0.92

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from html import escape
 from pathlib import Path
 
-from raycons.charts.saving import BACKGROUND, FONT, check_file_name, save_as
+from raycons.charts import markup
+from raycons.charts.saving import check_file_name, save_as
 from raycons.charts.style import COLOURS
 from raycons.verify.explanation import ORDER_TITLE, extent, headline, steps, times
 from raycons.verify.history import Operation
@@ -66,14 +67,11 @@ def page(violation: Violation) -> str:
     rows = "".join(
         f"<tr><td>{escape(a)}</td><td>{escape(b)}</td></tr>" for a, b in steps(violation)
     )
-    return (
-        '<!doctype html><html lang="en"><meta charset="utf-8">'
-        '<meta name="viewport" content="width=device-width, initial-scale=1">'
-        f"<title>{escape(violation.key)}: not linearizable</title>"
-        f"<style>{COLOURS}{PAGE_STYLE}</style><body><h1>{_with_code(headline(violation))}</h1>"
-        f"{findings}<ol>{bars}</ol><small>{CAPTION}</small>"
-        f"<h2>{ORDER_TITLE}</h2><table>{rows}</table></body></html>\n"
+    body = (
+        f"<h1>{_with_code(headline(violation))}</h1>{findings}<ol>{bars}</ol>"
+        f"<small>{CAPTION}</small><h2>{ORDER_TITLE}</h2><table>{rows}</table>"
     )
+    return markup.page(f"{violation.key}: not linearizable", body, COLOURS + PAGE_STYLE)
 
 
 def _with_code(sentence: str) -> str:
@@ -86,26 +84,16 @@ def svg(violation: Violation) -> str:
     bars = list(_bars(violation))
     labels = [f"client {op.client}: {violation.told(op)} ({note})" for op, _, note, *_ in bars]
     inner = max(MIN_WIDTH, round(CHARACTER * max(map(len, (title, *notes, *labels)))))
-    width, end = inner + 2 * MARGIN, TOP + ROW * len(bars)
-    height = end + ROW // 2 * len(notes) + MARGIN
-    body = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}"'
-        f' viewBox="0 0 {width} {height}">',
-        f"<style>text {{ {FONT} }}{SVG_STYLE}</style>{BACKGROUND}",
-        _text("title", 24, title),
-    ]
+    end = TOP + ROW * len(bars)
+    body = [markup.text("title", MARGIN, 24, title)]
     for row, ((_, kind, _, left, right), label) in enumerate(zip(bars, labels, strict=True)):
-        y = TOP + ROW * row + BAR
-        body.append(
-            f'<g>{_text("label", y, label)}<rect class="{kind}" x="{MARGIN + inner * left:.1f}"'
-            f' y="{y + 6}" width="{max(inner * (right - left), 3):.1f}" height="{BAR}" rx="3"/></g>'
-        )
-    body += (_text("soft", end + ROW // 2 * row, note) for row, note in enumerate(notes, 1))
-    return "\n".join([*body, "</svg>\n"])
-
-
-def _text(kind: str, y: int, text: str) -> str:
-    return f'<text class="{kind}" x="{MARGIN}" y="{y}">{escape(text)}</text>'
+        x, y = MARGIN + inner * left, TOP + ROW * row + BAR
+        bar = markup.rect(kind, x, y + 6, max(inner * (right - left), 3), BAR, rx=3)
+        body.append(markup.group("", markup.text("label", MARGIN, y, label), bar))
+    for row, note in enumerate(notes, 1):
+        body.append(markup.text("soft", MARGIN, end + ROW // 2 * row, note))
+    box = 0, 0, inner + 2 * MARGIN, end + ROW // 2 * len(notes) + MARGIN
+    return markup.picture("", box, markup.style_sheet(SVG_STYLE), *body)
 
 
 def _bars(violation: Violation) -> Iterator[tuple[Operation, str, str, float, float]]:

@@ -2,8 +2,8 @@
 
 import re
 from dataclasses import dataclass, field
-from html import escape
 
+from raycons.charts.markup import preformatted
 from raycons.lab.checking.contract import Counterexample, Run
 
 MAX_VIOLATIONS = 3  # the search ends with this many
@@ -93,7 +93,7 @@ class CheckResult:
         draw = getattr(self.violations[0], "_repr_html_", None) if self.violations else None
         if draw is None:
             return None
-        return f'<pre style="white-space: pre-wrap">{escape(self._summary())}</pre>{draw()}'
+        return preformatted(self._summary()) + str(draw())
 
     def _is_inconclusive(self) -> bool:
         return bool(self.flaws or self.undecided) or 0 < self.seeds == self.idle

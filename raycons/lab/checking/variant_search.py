@@ -5,11 +5,11 @@ import warnings
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from html import escape
 from random import Random
 from typing import Any, cast
 
 from raycons.charts.events import Kind
+from raycons.charts.markup import preformatted
 from raycons.config import RaftSettings
 from raycons.errors import Unavailable
 from raycons.lab.checking.contract import Counterexample, Run
@@ -40,8 +40,7 @@ class ExperimentCounterexample(Counterexample):
         return trial.experiment
 
     def _repr_html_(self) -> str:
-        text = f'<pre style="white-space: pre-wrap">{escape(repr(self))}</pre>'
-        return text + self.replay()._repr_html_()
+        return preformatted(repr(self)) + self.replay()._repr_html_()
 
 
 class VariantSearch:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
+from raycons.charts import markup
 from raycons.charts.events import term_noun
 from raycons.charts.style import LIGHT
 from raycons.consensus.quorum import Index, ReplicaId
@@ -72,9 +73,8 @@ def draw(
         yield heading(member_label(id), roles.get(member_label(id), ""), y + 16)
     for column, index in enumerate(shown):
         left = margin + column * width
-        box = f'x="{percent(left)}" width="{percent(0.92 * width)}"'
-        middle = f'x="{percent(left + 0.46 * width)}" text-anchor="middle"'
-        yield f'<text class="soft" {middle} y="{top + HEAD - 6}">{index or "…"}</text>'
+        x, length, middle = percent(left), percent(0.92 * width), percent(left + 0.46 * width)
+        yield markup.text("soft", middle, top + HEAD - 6, str(index or "…"), text_anchor="middle")
         if index is None:
             continue
         for id, y in rows.items():
@@ -82,13 +82,11 @@ def draw(
             if (term := log.terms.get(index)) is None:
                 continue
             color = LIGHT[terms.index(term) % len(LIGHT)]
-            yield (
-                f'<g class="{"committed" if index <= log.commit else "uncommitted"}">'
-                f'<rect {box} y="{y}" height="{CELL}" fill="{color}" stroke="{color}"/>'
-                f'<text {middle} y="{y + 16}">{format_term(term)}</text></g>'
-            )
+            cell = markup.rect("", x, y, length, CELL, fill=color, stroke=color)
+            label = markup.text("", middle, y + 16, format_term(term), text_anchor="middle")
+            yield markup.group("committed" if index <= log.commit else "uncommitted", cell, label)
             if index == log.commit:
-                x = percent(left + 0.96 * width)
-                yield f'<line class="now" x1="{x}" x2="{x}" y1="{y - 2}" y2="{y + CELL + 2}"/>'
+                edge = percent(left + 0.96 * width)
+                yield markup.line("now", edge, y - 2, edge, y + CELL + 2)
         if index == lost:
-            yield f'<rect class="cut" {box} y="{top + HEAD - 19}" height="{ROW * len(logs) + 19}"/>'
+            yield markup.rect("cut", x, top + HEAD - 19, length, ROW * len(logs) + 19)

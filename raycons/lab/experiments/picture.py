@@ -9,9 +9,10 @@ from random import Random
 from statistics import median_low
 from typing import NamedTuple
 
+from raycons.charts import markup
 from raycons.charts.events import Event, Kind
 from raycons.charts.plot import Scale, scale, ticks
-from raycons.charts.svg import escape, text_with_halo
+from raycons.charts.svg import text_with_halo
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.lab.experiments import log_grid
 from raycons.lab.experiments.calls import Period
@@ -127,11 +128,9 @@ class _Drawing:
             place = picture.labels.get(location) or location
             self._latency(f"latency at {place}" if place else "latency", local)
         for x, _, _, line in placed:
-            ends = f'y1="{top + LINE * line}" y2="{self.y}"'
-            self.parts.insert(0, f'<line class="fault" x1="{x:.1f}" x2="{x:.1f}" {ends}/>')
+            self.parts.insert(0, markup.line("fault", x, top + LINE * line, x, self.y))
         for _, left, text, line in placed:
-            position = f'x="{left + 4:.1f}" y="{top + 11 + LINE * line}"'
-            self.parts.append(text_with_halo("step", position, text))
+            self.parts.append(text_with_halo("step", left + 4, top + 11 + LINE * line, text))
         self._axis_and_legend()
         if any(log.terms for log in picture.logs.values()):
             self.parts += log_grid.draw(picture.logs, trace.roles, picture.lost, self.y, self.width)
@@ -145,7 +144,7 @@ class _Drawing:
     def _text(self, style: str, text: str) -> None:
         for line in textwrap.wrap(text, int(self.width / CHARACTER_WIDTH) - 3):
             self.y += LINE
-            self.parts.append(f'<text class="{style}" x="1" y="{self.y}">{escape(line)}</text>')
+            self.parts.append(markup.text(style, 1, self.y, line))
 
     def _place_marks(self) -> Iterator[tuple[float, float, str, int]]:
         """The position of each mark, and the left end, text and line of its label, if it fits."""
@@ -188,9 +187,7 @@ class _Drawing:
                 for each in shown
                 if each.outcome == outcome
             ):
-                self.parts.append(
-                    f'<path class="points {style}" stroke-width="{size}" d="{dots}"/>'
-                )
+                self.parts.append(markup.path(f"points {style}", dots, stroke_width=size))
 
     def _frame(self, name: str, note: str, height: int) -> None:
         """The heading and the background of a plot, whose base is then at `y`."""
@@ -209,17 +206,16 @@ class _Drawing:
                 f"M{self._x(a):.1f} {top}H{self._x(b):.1f}v{height}H{self._x(a):.1f}z"
                 for a, b in periods
             )
-            return f'<path class="{style}" d="{"".join(boxes)}"/>'
+            return markup.path(style, "".join(boxes))
 
         self.parts += [bands(style, periods) for style, periods in self.faults.items()]
         for left, right in ((self._x(a), self._x(b)) for a, b in self.picture.idle):
-            size = f'width="{right - left:.1f}" height="{height}"'
-            self.parts.append(f'<rect class="idle" x="{left:.1f}" y="{top}" {size}/>')
-            place = f'x="{(left + right) / 2:.1f}" y="{top + height // 2 + 4}" text-anchor="middle"'
+            self.parts.append(markup.rect("idle", left, top, right - left, height))
             room = (right - left) / CHARACTER_WIDTH
             if fitting := [text for text in ("clients idle", "idle") if len(text) < room]:
-                self.parts.append(f'<text class="soft" {place}>{fitting[0]}</text>')
-        self.parts.append(f'<line class="tick" x1="0" x2="100%" y1="{self.y}" y2="{self.y}"/>')
+                x, y = (left + right) / 2, top + height // 2 + 4
+                self.parts.append(markup.text("soft", x, y, fitting[0], text_anchor="middle"))
+        self.parts.append(markup.line("tick", 0, self.y, "100%", self.y))
 
     def _axis_and_legend(self) -> None:
         outcomes = {each.outcome for each in self.picture.operations}
@@ -320,7 +316,7 @@ def _bars(values: Sequence[float], axis: Scale, width: int, base: int) -> str:
         for place, (before, height) in enumerate(pairwise([0.0, *heights, 0.0]))
         if height != before
     )
-    return f'<path class="rate" d="M0 {base}{steps}z"/>'
+    return markup.path("rate", f"M0 {base}{steps}z")
 
 
 def rate_axis(rates: Sequence[float], height: int) -> Scale:
@@ -367,8 +363,5 @@ def _grid_lines(
     for level in levels:
         if (height := axis.at(level)) >= taken + TICK_SPACING:
             taken, y = height, base - height
-            yield (
-                f'<line class="level" x1="-3" x2="100%" y1="{y:.1f}" y2="{y:.1f}"/>'
-                f'<text class="soft" x="-6" y="{y + 4:.1f}" text-anchor="end">'
-                f"{label(level)}</text>"
-            )
+            yield markup.line("level", -3, y, "100%", y)
+            yield markup.text("soft", -6, y + 4, label(level), text_anchor="end")

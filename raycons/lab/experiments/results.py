@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Any, cast
 from msgspec.structs import replace
 
 from raycons.arguments import check_milliseconds, check_seconds
+from raycons.charts import markup
 from raycons.charts.events import Kind, ordered
-from raycons.charts.saving import PICTURE_FORMATS, save_picture
+from raycons.charts.saving import check_file_name, save_picture
 from raycons.errors import BadArgument
 from raycons.lab.bench.harness.job_files import keep_for_download, make_parent_folder
 from raycons.lab.bench.measures import latency_measures, load_measures
@@ -41,8 +42,8 @@ from raycons.lab.variants.places import share_connections
 from raycons.lab.variants.runner import MessageCounts
 from raycons.runtime.member.monitoring.message_text import format_term
 from raycons.runtime.member.monitoring.trace_recorder import member_label
-from raycons.trace.page import standalone
 from raycons.trace.trace import MIN_DURATION_S, Trace
+from raycons.util.formatting import counted
 from raycons.util.numeric import whole_number
 
 if TYPE_CHECKING:
@@ -449,14 +450,12 @@ class ObservedCluster(ScriptedCluster):
 
         `raycons.lab.load` reads a .raycons file. PNG and PDF need `raycons[pictures]`.
         """
-        file, suffixes = Path(path), (saved.SUFFIX, *PICTURE_FORMATS, ".html")
-        if (suffix := file.suffix.lower()) not in suffixes:
-            raise BadArgument(f"{file.name}: expected one of the endings {', '.join(suffixes)}")
+        check_file_name(file := Path(path), ".html", saved.SUFFIX)
         make_parent_folder(file)
-        if suffix == saved.SUFFIX:
+        if file.suffix.lower() == saved.SUFFIX:
             saved.write(self._snapshot(), file)
-        elif suffix == ".html":
-            file.write_text(standalone(self._title(), self._repr_html_()), encoding="utf-8")
+        elif file.suffix.lower() == ".html":
+            file.write_text(markup.page(self._title(), self._repr_html_()), encoding="utf-8")
         else:
             save_picture(self._picture().svg, file)
         keep_for_download(file)
@@ -528,13 +527,13 @@ class ObservedCluster(ScriptedCluster):
 
     def _title(self) -> str:
         arguments, hosts = self._setup.arguments, {*self._backend.placement().values()}
-        parts = [f"{arguments['protocol']} with {_count(len(self._ids), 'member')}"]
+        parts = [f"{arguments['protocol']} with {counted(len(self._ids), 'member')}"]
         if self._has_object:
             parts[0] = f"{arguments['state_machine']} on {parts[0]}"
-        parts.append(f"on {_count(len(hosts), 'Ray node')}" if hosts else "simulated")
+        parts.append(f"on {counted(len(hosts), 'Ray node')}" if hosts else "simulated")
         if clients := len(self._setup.locations):
-            connections = _count(arguments["connections"], "connection")
-            parts.append(f"{_count(clients, 'client')} on {connections}")
+            connections = counted(arguments["connections"], "connection")
+            parts.append(f"{counted(clients, 'client')} on {connections}")
         return ", ".join([*parts, f"{self.now:.2f} s"])
 
     def _repr_html_(self) -> str:
@@ -542,7 +541,3 @@ class ObservedCluster(ScriptedCluster):
 
     def __repr__(self) -> str:
         return f"<Experiment: {self._title()}>"
-
-
-def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}{'s' * (number != 1)}"

@@ -47,11 +47,13 @@ class Figure:
         bars: bool = False,
     ) -> None:
         self.title = title
+        x_title, y_title = _one_line(x_title), _one_line(y_title)
         pairs = {name: _pairs(lines[name]) for name in lines}
         xs = [x for points in pairs.values() for x, _ in points]
         has_names = bars or any(isinstance(x, str) for x in xs)
         names = [*dict.fromkeys(map(str, xs))] if has_names else []
         drawn = [Line(str(name), _points(points, names)) for name, points in pairs.items()]
+        names = [*map(_one_line, names)]
         marked = marked or bool(names)
         self._legend = legend_of(drawn, bar_mark if bars else partial(legend_mark, marked=marked))
         if bars:
@@ -83,6 +85,10 @@ class Figure:
 
     def _repr_svg_(self) -> str:
         return self.svg()
+
+
+def _one_line(words: str) -> str:
+    return " ".join(words.split())
 
 
 def _pairs(line: Any) -> list[tuple[Any, float | None]]:

@@ -128,7 +128,7 @@ def test_if_only_a_stale_member_reaches_a_majority(protocol: str, recovers: bool
         (lambda x: x.transfer("m2"), "it is paused"),
         (lambda x: x.time_out("m3"), "a leader has no election timer"),
         (lambda x: x.run(-1), "seconds above 0"),
-        (lambda x: x.save("x.gif"), "endings .raycons, .svg"),
+        (lambda x: x.save("x.gif"), "must end in .svg, .png, .pdf, .html or .raycons"),
     ],
 )
 def test_an_impossible_step_changes_nothing(step: Callable[[Any], None], message: str) -> None:

@@ -101,3 +101,8 @@ def test_an_axis_from_milliseconds_to_seconds_has_readable_ticks() -> None:
     svg = Figure("", "rate", "latency, ms", {"Raft": [(1, 1), (2, 1800)]}).svg()
     texts = {it.text for it in ElementTree.fromstring(svg).iter(f"{SVG}text")}
     assert {"latency", "1 ms", "100 ms", "1 s"} <= texts and "0.001" not in texts
+
+
+def test_titles_and_names_with_line_breaks_or_control_characters_are_valid_svg() -> None:
+    figure = Figure("title", "two\nlines", "a\0b", {"line": [("5\N{NO-BREAK SPACE}ms", 1)]})
+    assert {"two lines", r"a\x00b", "5 ms"} <= {*ElementTree.fromstring(figure.svg()).itertext()}

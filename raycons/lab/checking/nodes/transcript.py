@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from raycons.charts import Chart, Event, Kind
+from raycons.charts import Chart, Event, Kind, markup
 from raycons.charts.saving import check_file_name, data_uri
 from raycons.lab.bench.harness.job_files import keep_for_download, make_parent_folder
 from raycons.lab.checking.nodes.cluster import Step
@@ -17,7 +17,6 @@ from raycons.lab.checking.nodes.specification import Specification
 from raycons.lab.nodes.host import Effects
 from raycons.lab.nodes.values import format_value
 from raycons.trace import steps
-from raycons.trace.page import standalone
 
 MAX_PRINTED_LINES = 20  # per step
 INDENT = " " * 7
@@ -106,13 +105,13 @@ class Transcript:
 
     def html(self, explanation: str, program: str = "") -> str:
         """The player, with the text and the diagram for viewers that run no scripts."""
-        sections = {"All steps": steps.preformatted(self.text())}
+        sections = {"All steps": markup.preformatted(self.text())}
         if (chart := self.chart()).events:
             sections["Message diagram"] = (
                 f'<img style="max-width: 100%" src="{data_uri(chart.svg())}" alt="Message diagram">'
             )
         if program:
-            sections["Code for a test"] = steps.preformatted(program)
+            sections["Code for a test"] = markup.preformatted(program)
         remarks = [f"Remark: {text}" for text in self.cluster.remarks.values()]
         return steps.html(self.cluster.scene(), "\n".join([explanation, *remarks]), sections)
 
@@ -122,7 +121,7 @@ class Transcript:
         make_parent_folder(file)
         if file.suffix.lower() == ".html":
             title = self.cluster.spec.protocol.__name__
-            file.write_text(standalone(title, html()), encoding="utf-8")
+            file.write_text(markup.page(title, html()), encoding="utf-8")
         else:
             self.chart().save(file)
         keep_for_download(file)

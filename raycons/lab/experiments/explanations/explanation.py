@@ -10,12 +10,12 @@ from pathlib import Path
 from textwrap import wrap
 from typing import TYPE_CHECKING
 
-from raycons.charts.saving import BACKGROUND, FONT, check_file_name, save_picture
-from raycons.charts.svg import escape
+from raycons.charts import markup
+from raycons.charts.saving import check_file_name, save_picture
 from raycons.lab.bench.harness.job_files import keep_for_download, make_parent_folder
 from raycons.lab.experiments.explanations.paths import Part
 from raycons.lab.experiments.tables import frame
-from raycons.trace.page import responsive_image, standalone
+from raycons.trace.page import responsive_image
 
 if TYPE_CHECKING:
     import pandas
@@ -75,7 +75,7 @@ class Explanation:
         check_file_name(file, ".html", ".txt")
         make_parent_folder(file)
         if file.suffix.lower() == ".html":
-            file.write_text(standalone(self._title, self._repr_html_()), encoding="utf-8")
+            file.write_text(markup.page(self._title, self._repr_html_()), encoding="utf-8")
         elif file.suffix.lower() == ".txt":
             file.write_text(f"{self}\n", encoding="utf-8")
         else:
@@ -114,28 +114,19 @@ def _waterfall(title: str, parts: Sequence[Part], width: int, *, is_themed: bool
     shapes, y = [], MARGIN
     for line in wrap(title, int(span / (1.2 * CHARACTER_WIDTH))):
         y += LINE
-        shapes.append(f'<text class="title" x="{MARGIN}" y="{y}">{escape(line)}</text>')
+        shapes.append(markup.text("title", MARGIN, y, line))
     for part in parts:
         y += GAP
-        shapes += [
-            f'<text class="duration" x="74" y="{y + LINE}">{part.duration_ms:.1f} ms</text>',
-            f'<text class="{part.cause}" x="82" y="{y + LINE}">{part.cause}</text>',
-        ]
+        shapes.append(markup.text("duration", 74, y + LINE, f"{part.duration_ms:.1f} ms"))
+        shapes.append(markup.text(part.cause, 82, y + LINE, part.cause))
         for line in wrap(part.description, int((width - MARGIN - TEXT_X) / CHARACTER_WIDTH)):
             y += LINE
-            shapes.append(f'<text x="{TEXT_X}" y="{y}">{escape(line)}</text>')
+            shapes.append(markup.text("", TEXT_X, y, line))
         length = max(2.0, span * part.duration_ms / total_ms)
         x = MARGIN + min(span * part.start_ms / total_ms, span - length)
-        row = f'y="{y + 5}" height="{BAR}" rx="2"'
-        shapes += [
-            f'<rect class="track" x="{MARGIN}" width="{span}" {row}/>',
-            f'<rect class="{part.cause}" x="{x:.1f}" width="{length:.1f}" {row}/>',
-        ]
+        shapes.append(markup.rect("track", MARGIN, y + 5, span, BAR, rx=2))
+        shapes.append(markup.rect(part.cause, x, y + 5, length, BAR, rx=2))
         y += BAR
-    height = y + 2 * MARGIN
     rules = f":root {{ color-scheme: light dark }}{RULES}" if is_themed else LIGHT_RULES
-    return (
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}"'
-        f' viewBox="0 0 {width} {height}" role="img"><title>{escape(title)}</title>'
-        f"<style>text {{ {FONT} }}\n{rules}</style>{BACKGROUND}{''.join(shapes)}</svg>\n"
-    )
+    box = 0, 0, width, y + 2 * MARGIN
+    return markup.picture("", box, markup.style_sheet(rules), *shapes, hint=title, role="img")

@@ -1,10 +1,10 @@
 """The latency at each location of the clients, its distribution, and its causes."""
 
-import html
 from collections.abc import Iterator, Mapping, Sequence
 
 import numpy as np
 
+from raycons.charts import markup
 from raycons.charts.grouped_bars import bar_mark, grouped_rows
 from raycons.charts.plot import (
     BOTTOM,
@@ -230,13 +230,9 @@ def _stacked_rows(groups: list[tuple[str, Breakdown]]) -> str:
             told.append(f"{name} {label}: {', '.join(parts)}")
             for hint, (cause, ms) in parts.items():
                 x, total_ms = xs.at(total_ms), total_ms + ms
-                drawn.append(
-                    f'<g class="s{COLORS[cause]}"><title>{html.escape(hint)}</title><rect'
-                    f' class="fill bar" x="{x:.1f}" y="{y}" width="{xs.at(total_ms) - x:.1f}"'
-                    f' height="{ROW_HEIGHT - 4}"/></g>'
-                )
-            drawn.append(
-                f'<text class="end" x="{LEFT - 6}" y="{y + 11}">{label}</text>'
-                f'<text x="{xs.at(total_ms) + 5:.1f}" y="{y + 11}">{text.value(total_ms)}</text>'
-            )
+                style = Style(COLORS[cause])
+                bar = style.bar(x, y, xs.at(total_ms) - x, ROW_HEIGHT - 4)
+                drawn.append(style.group(bar, hint=hint))
+            drawn.append(markup.text("end", LEFT - 6, y + 11, label))
+            drawn.append(markup.text("", xs.at(total_ms) + 5, y + 11, text.value(total_ms)))
     return svg_element(f"{BREAKDOWN_TITLE}. {'; '.join(told)}.", height, drawn)

@@ -3,10 +3,9 @@
 import re
 import textwrap
 
+from raycons.charts import markup
 from raycons.charts.plot import LEFT, WIDTH
-from raycons.charts.saving import BACKGROUND, FONT
 from raycons.charts.style import LIGHT
-from raycons.charts.svg import escape
 from raycons.lab.report.elements.parts import Picture
 
 SIZE = 1.4  # the magnification of the plot, whose sizes are for phones
@@ -14,7 +13,6 @@ LINE, GAP = 16, 6  # the height of a line of text, and the space between parts
 LINE_LENGTHS = {"heading": 52, "note": 72, "name": 56}  # in characters
 NAME = "raycons-figure"
 RULES = (
-    f"text {{ {FONT} }}",
     "text { font-size: 10.5px; fill: #5a6475 }",
     ".heading { font-weight: bold; font-size: 13px; fill: #1c2330 }",
     *(f".{kind} {{ fill: #1c2330 }}" for kind in ("title", "name", "value")),
@@ -32,9 +30,7 @@ RULES = (
     ".bar { opacity: .85 }",
     "g .bar + .spread { stroke: #1c2330 }",
 )
-# In a notebook the picture is part of the page, and these rules must not affect the page's
-# elements.
-STYLE = "".join(f".{NAME} {rule}\n" for rule in RULES)
+STYLE = markup.style_sheet("\n".join(RULES), NAME)
 
 
 def standalone_svg(picture: Picture) -> str:
@@ -46,7 +42,7 @@ def standalone_svg(picture: Picture) -> str:
         nonlocal y
         for line in textwrap.wrap(words, LINE_LENGTHS[kind]):
             y += LINE
-            parts.append(f'<text class="{kind}" x="{x}" y="{y - 3}">{escape(line)}</text>')
+            parts.append(markup.text(kind, x, y - 3, line))
 
     write("heading", 4, picture.title)
     write("note", 4, picture.note)
@@ -58,8 +54,5 @@ def standalone_svg(picture: Picture) -> str:
         parts.append(mark.replace("<svg ", f'<svg x="{LEFT}" y="{y + 2}" width="30" height="14" '))
         write("name", LEFT + 38, name)
     y += GAP
-    return (
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{SIZE * WIDTH:.0f}"'
-        f' height="{SIZE * y:.0f}" viewBox="0 0 {WIDTH} {y}" class="{NAME}">'
-        f"<style>\n{STYLE}</style>{BACKGROUND}{''.join(parts)}</svg>\n"
-    )
+    width, height = round(SIZE * WIDTH), round(SIZE * y)
+    return markup.picture(NAME, (0, 0, WIDTH, y), STYLE, *parts, width=width, height=height)

@@ -38,6 +38,7 @@ from raycons.lab.report.first_screen.shared_setup import setup, shared_text
 from raycons.lab.report.loading import LoadedSuite
 from raycons.lab.report.output.archive import Archive
 from raycons.lab.report.output.style import MAX_COLUMNS, STYLE
+from raycons.util.formatting import counted, html_table
 
 # Prevents loading anything, even by mistake.
 CONTENT_SECURITY_POLICY = "default-src 'none'; style-src 'unsafe-inline'; img-src data:"
@@ -183,12 +184,8 @@ def excerpt(reading: LoadedSuite, before: LoadedSuite | None) -> str:
     for picture in pictures[:1]:
         address = data_uri(standalone_svg(picture))
         shown.append(f'<img src="{address}" alt="{_escape(picture.title)}">')
-    for table in [*(it.best for it in found), *(it for part in parts for it in part.tables)][:1]:
-        heads = "".join(f"<th>{_escape(head)}</th>" for head in table.heads)
-        cells = ("".join(f"<td>{_escape(cell)}</td>" for cell in row) for row in table.rows)
-        rows = "".join(f"<tr>{row}</tr>" for row in cells)
-        shown.append(f"<p>{_escape(table.caption)}</p>")
-        shown.append(f"<table><thead><tr>{heads}</tr></thead><tbody>{rows}</tbody></table>")
+    tables = [*(it.best for it in found), *(it for part in parts for it in part.tables)]
+    shown += (html_table(it.caption, it.heads, it.rows) for it in tables[:1])
     return "".join(shown)
 
 
@@ -343,14 +340,13 @@ def _table(table: Table, *, has_gap: bool, is_folded: bool = False) -> str:
     rows = "".join(f"<tr>{_row(row, table.heads, kinds)}</tr>\n" for row in table.rows)
     name, _, rest = table.caption.partition(":")
     note = f'<p class="note">{_escape(rest.strip())}</p>' if rest else ""
-    count = f"{len(table.rows)} row{'s' if len(table.rows) > 1 else ''}"
     wide = "" if has_gap and len(table.heads) <= MAX_NARROW_COLUMNS else ' class="wide"'
     is_open = not is_folded and len(table.rows) <= MAX_EXPANDED_ROWS * (1 + table.leads)
     layout = "matrix" if table.is_matrix else f"columns-{min(len(table.heads), MAX_COLUMNS)}"
     # Keyboard users scroll the focused element.
     return (
         f"<details{wide}{' open' if is_open else ''}>"
-        f"<summary>{_escape(name)} ({count})</summary>{note}"
+        f"<summary>{_escape(name)} ({counted(len(table.rows), 'row')})</summary>{note}"
         f'<div class="scroll" role="region" tabindex="0" aria-label="{_escape(name)}, table">'
         f'<table class="{layout}">'
         f"<thead><tr>{heads}</tr></thead>\n<tbody>{rows}</tbody></table>"
