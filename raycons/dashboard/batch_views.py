@@ -43,7 +43,6 @@ class BatchViews:
         self._numbers: dict[tuple[str, int], int | None] = {}  # by a key's text, and the total
 
     def update(self, batch: AsyncJob[Any], progress: doc.BatchRow) -> None:
-        """The batch has this handle and this progress now."""
         before = self.reader.retries_id
         self.reader, self._failures.batch, self._progress = UnitReader(batch), batch, progress
         if self.reader.retries_id != before:  # as many units may have failed with other errors

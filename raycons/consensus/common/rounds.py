@@ -47,5 +47,4 @@ class HeartbeatRounds:
         return self._sent_at[-1 - age] if 0 <= age < len(self._sent_at) else None
 
     def sampled_between(self, earlier: int, later: int) -> int:
-        """The number of sampled rounds between these two."""
         return bisect(self.sampled, later - 1) - bisect(self.sampled, earlier)

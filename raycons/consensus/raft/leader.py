@@ -246,7 +246,6 @@ class Leader(LeaderState):
         self.reads.add(read, now)
 
     def receive_read_index(self, sender: ReplicaId, message: ReadIndex, now: float) -> None:
-        """A follower asks for an index to read at."""
         self.read(Remote(sender, message.context), now)
 
     # --- heartbeats -------------------------------------------------------------------------------

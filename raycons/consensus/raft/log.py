@@ -84,7 +84,6 @@ class Log:
         return self.term(id[0]) == id[1]
 
     def is_recent(self, first: Index) -> bool:
-        """Whether the entries from `first` on are in memory."""
         return first >= self._tail_first
 
     def up_to_date(self, last: tuple[Index, Term]) -> bool:

@@ -44,7 +44,6 @@ class SnapshotSender:
     def send_next(
         self, peer: ReplicaId, progress: Progress, request: SnapshotReply, now: float
     ) -> None:
-        """Send the piece that the follower requests."""
         sent = self._sent[peer]
         if request.snapshot == sent.snapshot and 0 < request.next <= sent.sequence:
             return  # a repeated request must not start a second stream

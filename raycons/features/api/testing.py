@@ -134,7 +134,6 @@ def _renewing_member(spec: MemberSpec) -> Callable[[Any], None]:
 
 
 def _renewing_supervisor(name: str) -> Callable[[Any], None]:
-    """As `_renewing_member`."""
 
     def renew(actor: Any) -> None:
         actor._supervising._task.cancel()

@@ -83,7 +83,6 @@ class MapCache:
         self._touched[stored_key] = value
 
     def has(self, stored_key: bytes) -> bool:
-        """Whether there is a value at a stored key."""
         if stored_key in self._touched:
             return self._touched[stored_key] is not _DELETED
         return self._load(stored_key) is not None

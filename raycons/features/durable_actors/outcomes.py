@@ -62,7 +62,6 @@ class Outcomes:
         return bool(self._unstored)
 
     def find(self, call: CallId) -> bytes | None:
-        """The outcome of a call; None if there is none."""
         for place in self._unstored, self._stored, self._inherited:
             if (outcome := place.get(call)) is not None:
                 return outcome

@@ -165,7 +165,6 @@ class ActorStorage:
         ]
 
     async def maps(self) -> list[str]:
-        """The names of all maps that have entries."""
         return [name.decode() async for name in subfolders(self._kv, self.prefix + b"maps/")]
 
     async def commit(self, batch: WriteBatch, head: ActorMetadata | None = None) -> None:

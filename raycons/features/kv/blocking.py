@@ -317,7 +317,6 @@ class Kv[V]:
 def _write(
     client: BlockingClient, operation: Any, holding: Holdable | None, timeout: float | None
 ) -> Any:
-    """See `handle.write`."""
     if holding is None and type(operation) is not TxnWithQueueSteps and not should_defer(operation):
         return client.submit(operation, timeout_seconds(timeout))
     return client.run(lambda connected: write(connected, operation, holding, timeout))

@@ -65,7 +65,6 @@ class WatchFeed:
         return GetChanges(self._key, self._end, self._told_up_to, True, self._up_to, self._place)
 
     def add_reply(self, answer: ChangesDone | ChangesPart) -> None:
-        """Add the changes of the answer to `next_request`."""
         if isinstance(answer, ChangesPart):
             self._buffer_part(answer)
             return

@@ -46,12 +46,10 @@ class AnyLoopLock:
 
     @property
     def token(self) -> int:
-        """See AsyncLock."""
         return self._lock.token
 
     @property
     def claim(self) -> HeldClaim:
-        """See AsyncLock."""
         return self._lock.claim
 
     async def acquire(self, *, blocking: bool = True, timeout: float | None = None) -> bool:

@@ -155,7 +155,6 @@ class ClaimsByCaller:
         return self._owner_of_lost(holder) if _is_callback.get() else self.drop_lost(holder)
 
     def drop_held(self, holder: ClaimHandle) -> None:
-        """Forget that a claim is held, if it is."""
         self.pass_to_heir(holder)
         with suppress(ValueError):
             self.held.remove(holder)

@@ -69,7 +69,6 @@ class QueueOperationBuilder[V]:
         self._settings = settings
 
     def options(self) -> dict[str, Any]:
-        """The options as arguments of `cluster.queue`."""
         return {
             "attempts": self.attempts,
             "at_most": self.at_most_s or None,

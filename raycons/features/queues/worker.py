@@ -87,7 +87,6 @@ class QueueWorker[V]:
         self._tasks: list[asyncio.Task[BaseException | None]] = []
 
     async def run(self, client: AsyncClient) -> int:
-        """See `AsyncQueue.work`."""
         sigterm, caller, first = SigtermStop(self.stop, self.abort), self.caller, self.slots[0]
 
         async def call_here(argument: Any, deadline: Deadline | None) -> Any:

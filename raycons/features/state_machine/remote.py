@@ -221,7 +221,6 @@ class RemoteClass:
             raise ResultGone(f"{method} has run, but its result is missing: {error}") from None
 
     def describe(self, timeout_s: float, *, with_code: bool = False) -> Steps:
-        """Ask for the class, and return its `Description`."""
         outcome = yield from ask(Describe(with_code), timeout_s)
         description = _decode_description(outcome.value)
         info = description.info

@@ -101,7 +101,6 @@ class RecoveryRounds:
         return survey
 
     async def close(self) -> None:
-        """Close the connections to the databases."""
         for task in self._tasks:
             task.cancel()
         self._disconnect(self._reached)

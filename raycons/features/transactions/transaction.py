@@ -314,7 +314,6 @@ def _unwrap_password(given: Any) -> Any:
 async def _open_async(
     name: str, given: Any, opened: contextlib.AsyncExitStack
 ) -> tuple[Any, psycopg.AsyncConnection[Any]]:
-    """Like `Transaction._open`."""
     if isinstance(given, WithPassword):
         blocks = isinstance(given.database, str)
         given = await asyncio.to_thread(_unwrap_password, given) if blocks else given.database
@@ -349,7 +348,6 @@ def _release(connection: psycopg.Connection[Any]) -> None:
 
 
 async def _release_async(connection: psycopg.AsyncConnection[Any]) -> None:
-    """Like `_release`."""
     try:
         try:
             await connection.tpc_rollback()

@@ -39,7 +39,6 @@ class MembershipChange:
         )
 
     def remove(self, id: ReplicaId) -> None:
-        """Remove a member from the configuration."""
 
         def request(current: Configuration) -> Action:
             membership.remove(current, id)

@@ -34,7 +34,6 @@ class ExplainedExperiment(MeasuredExperiment):
         workload.is_explained = True
 
     async def measure_breakdown(self) -> dict[str, dict[str, float]]:
-        """See `Result.breakdown`."""
         await self.place_leader()
         load, calls = self._load, self._workload.calls
         least_s = 0.0 if load.case.is_simulated else RAY_SECONDS

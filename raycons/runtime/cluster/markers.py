@@ -39,7 +39,6 @@ class ClusterMarker(msgspec.Struct, frozen=True, kw_only=True):
     problem: str = ""  # why it is unreadable
 
     def with_hosts(self, hosts: Iterable[str]) -> ClusterMarker:
-        """The same marker with these hosts added."""
         return msgspec.structs.replace(self, hosts=tuple(sorted({*self.hosts, *hosts})))
 
 

@@ -76,5 +76,4 @@ class Messenger:
         return None
 
     def record_learned(self, chosen: bytes) -> None:
-        """Record that the actor learned the chosen value."""
         self.recording.write(Kind.CHOSEN, f"chosen {shortened(chosen)}")

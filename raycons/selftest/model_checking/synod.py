@@ -200,7 +200,6 @@ class SynodStateSpace:
         return Proposer(id, 1, self._quorums, self._random, state)
 
     def _sent_messages(self, source: int, effects: Sequence[Effect]) -> int:
-        """The messages among the effects, as bits."""
         bits = 0
         for effect in effects:
             if isinstance(effect, Send) and not isinstance(effect.message, self._lost):

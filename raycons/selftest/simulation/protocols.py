@@ -28,7 +28,6 @@ class ProtocolSimulator(NamedTuple):
     listed: tuple[str, ...]  # the rare events that a campaign should reach
 
     def run(self, seed: int, seconds: float) -> SeedResult:
-        """Run one seed, with the scenario that it draws."""
         return self.begin(seed, self.draw(seed)).execute(seconds)
 
 

@@ -61,12 +61,10 @@ class ProxyTimes:
         self._means: dict[ReplicaId, tuple[float, float]] = {}  # seconds, and when they expire
 
     def handed(self, proxy: ReplicaId, slot: Index, now: float) -> None:
-        """The leader sent this slot to the proxy."""
         if proxy not in self._timed:
             self._timed[proxy] = slot, now
 
     def settled(self, proxy: ReplicaId, slot: Index, now: float) -> None:
-        """The proxy reported this slot as chosen."""
         if proxy in self._timed and slot >= self._timed[proxy][0]:
             self._add(proxy, now - self._timed.pop(proxy)[1], now)
 
@@ -120,7 +118,6 @@ class ProxyRouting:
         self.serving_until: dict[ReplicaId, float] = {}
 
     def next_turn(self) -> None:
-        """Give the next slots to the next proxy."""
         self.turn += 1
 
     def note_serving(self, replica: ReplicaId, until: float) -> None:
@@ -264,7 +261,6 @@ class Delegation:
         self._hand_on_again(now, proxy)
 
     def note_settled(self, proxy: ReplicaId, last: Index, now: float) -> None:
-        """A proxy has settled slots up to `last`."""
         self._times.settled(proxy, last, now)
 
     def note_fetched(self, asker: ReplicaId, slot: Index, now: float) -> None:

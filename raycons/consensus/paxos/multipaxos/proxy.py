@@ -56,7 +56,6 @@ class Backlog:
         return self._next_to_all if self._entries else NEVER
 
     def add(self, members: Iterable[ReplicaId], entries: Collection[Entry]) -> None:
-        """Queue the entries for each of these members."""
         for member in members:
             self._entries.setdefault(member, []).extend(entries)
 

@@ -123,7 +123,6 @@ class PaxosState(ReplicaState):
 
     @property
     def configuration_index(self) -> Index:
-        """The slot that contains `configuration`."""
         return self.eras[-1].slot
 
     @property

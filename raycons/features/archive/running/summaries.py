@@ -58,7 +58,6 @@ class Summaries:
         self._writing = asyncio.Lock()
 
     async def keep_writing(self) -> None:
-        """Write a summary whenever it has changed."""
         runtime, writer, seen = self._runtime, self._writer, -1
         while not writer.superseded:
             index, began, took_s = writer.archived.index, runtime.now(), 0.0

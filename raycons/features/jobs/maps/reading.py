@@ -90,7 +90,6 @@ class ResultReader(ABC):
 
     @property
     def is_finished(self) -> bool:
-        """Whether `next` has returned all results."""
         return not (self._wanted is None or self._wanted.count_left or self._spec.is_open)
 
     @property

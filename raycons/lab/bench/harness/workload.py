@@ -67,7 +67,6 @@ class ClosedLoopResult(msgspec.Struct, frozen=True):
 
     @property
     def operations_per_second(self) -> float:
-        """Completed operations per second of the measurement."""
         return throughput(self.operations + self.fractions, self.seconds)
 
     def percentile_ms(self, percent: float) -> float:

@@ -88,7 +88,6 @@ class DowntimeTracker:
         self.nodes: dict[PeerId, str] = {}  # the Ray node on which each replica last ran
 
     def record(self, listed: Set[PeerId], states: Mapping[PeerId, str], now: float) -> None:
-        """Record the state of each listed replica."""
         self._serving = frozenset(id for id in listed if states.get(id) == "serving")
         self._failed_at |= {id: now for id in listed if states.get(id) == "failed"}
         back = {id for id in self._serving if now - self._failed_at.get(id, -STEADY_S) >= STEADY_S}

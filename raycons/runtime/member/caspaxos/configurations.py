@@ -226,7 +226,6 @@ class ConfigurationManager:
     # --- after a joint configuration --------------------------------------------------------------
 
     def _schedule_continuation(self, now: float, *, at_once: bool) -> None:
-        """Schedule the continuation of an unfinished change."""
         if not (self.configuration.joint and self._id in self.configuration.electors):
             return
         if at_once:
@@ -256,7 +255,6 @@ class ConfigurationManager:
         return self._timer.due
 
     def drain(self) -> list[Send]:
-        """Remove and return the messages to send."""
         effects, self._effects = self._effects, []
         if self._copier is not None:
             effects += self._copier.drain()

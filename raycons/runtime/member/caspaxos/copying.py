@@ -87,7 +87,6 @@ class RegisterCopier:
             self._effects.append(Send(acceptor, listing))
 
     def drain(self) -> list[Send]:
-        """Remove and return the messages to send."""
         effects, self._effects = self._effects, []
         return effects
 

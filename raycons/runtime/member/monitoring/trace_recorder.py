@@ -93,7 +93,6 @@ class TraceRecorder:
         return self._extra[kind] <= MAX_EXTRA_PER_KIND
 
     def requested(self, client: int, message: Any) -> None:
-        """Record a message from a client, if it is a request."""
         self._client_message(Kind.REQUEST, client, message)
 
     def replied(self, client: int, message: Any) -> None:

@@ -107,7 +107,6 @@ class LocalStore:
         await self._open_database(self.directory)
 
     def create_directory(self) -> directory.StoreIdentity:
-        """Create the member's directory, with a new identity."""
         spec = self._spec
         return directory.create(
             self.root,

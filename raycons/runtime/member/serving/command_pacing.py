@@ -115,7 +115,6 @@ class CommandPacer:
             self.held.resume(now)
 
     def forget(self, client: ClientId) -> None:
-        """Drop the commands of a disconnected client."""
         self._held_bytes -= sum(len(message.payload) for message, _ in self.held.forget(client))
 
     def leadership_lost(self, leader: ReplicaId) -> None:

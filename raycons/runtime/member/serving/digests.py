@@ -29,7 +29,6 @@ class Digests:
 
     @property
     def needs_view(self) -> bool:
-        """Whether a digest waits for `open_views`."""
         return bool(self._wanted)
 
     @property

@@ -132,7 +132,6 @@ class PendingRequests:
         return sum(1 + len(waiting.others) for waiting in self.commands.values())
 
     def answer_command(self, index: Index, term: Term, body: bytes) -> None:
-        """Answer the command of an applied entry."""
         waiting = self.commands.pop(index, None)
         if waiting is None:
             return

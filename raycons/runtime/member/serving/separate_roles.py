@@ -269,7 +269,6 @@ class ProposerService(ClientService):
         return True
 
     def handle_peer(self, sender: ReplicaId, message: Any, now: float) -> bool:
-        """Handle a request that a replica forwarded."""
         if type(message) not in (Submit, ChangeMembership):
             return False
         proposer = cast(MultiPaxosReplica, self._replica)

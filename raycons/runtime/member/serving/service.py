@@ -188,12 +188,10 @@ class ClientService:
         self.watches.disconnected(client, died, self._requests.forget_client(client))
 
     def update_addresses(self, addresses: Addresses) -> None:
-        """Send the members' current addresses to all clients."""
         self._addresses = addresses
         self.announce_leader(self._replica.term, self._replica.leader)
 
     def connection_lost(self, peer: ReplicaId) -> None:
-        """The connection to another member has ended."""
         self.copies.forget(peer)
 
     def leader_elected(self, term: Term, leader: ReplicaId) -> None:

@@ -84,7 +84,6 @@ class SnapshotTransfers:
 
     @property
     def needs_view(self) -> bool:
-        """Whether a snapshot waits for `open_views`."""
         return bool(self._followers_wanted)
 
     @property

@@ -95,7 +95,6 @@ class MutationCheck:
         self._is_deep, _grown.mappings = is_deep, {}
 
     def has_changed(self) -> bool:
-        """Whether the object has changed since `begin`."""
         grown, _grown.mappings = _grown.mappings, None
         parts, lengths = cast(Outline, self._outline)
         if self._is_deep:

@@ -107,7 +107,6 @@ class Attachments:
         return [*islice(self._keys(_pack(0, 1), _pack(0, time_us)), at_most)]
 
     def first_keys(self, at_most: int) -> list[bytes]:
-        """Up to this many keys with an attachment."""
         return [*islice(self._keys(b"", _pack(2**64 - 1, 2**64 - 1)), at_most)]
 
     def next_expiry_us(self) -> int:

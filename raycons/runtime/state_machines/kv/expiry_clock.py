@@ -46,7 +46,6 @@ class ExpiryClock:
         self._stopped_us, self._offset_us, self._term = _RECORD.unpack(record)
 
     def read_us(self, time_us: int) -> int:
-        """The clock's reading at a replicated time."""
         return time_us + self._stopped_us
 
     def replicated_us(self, reading_us: int) -> int:

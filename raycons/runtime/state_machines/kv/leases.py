@@ -165,7 +165,6 @@ class LeaseTable:
         return LeaseGranted(id)
 
     def renew(self, asked: RenewLeases, time_us: int) -> LeasesRenewed:
-        """Restart the time to live of these leases."""
         ended = []
         for id in asked.leases:
             lease = self._leases.get(id)

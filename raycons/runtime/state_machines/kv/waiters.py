@@ -82,7 +82,6 @@ class Waiters:
         return found
 
     def get(self, ticket: Ticket) -> Question | None:
-        """The question that waits under the ticket."""
         return self._questions.get(ticket)
 
     def remove(self, ticket: Ticket) -> None:

@@ -70,7 +70,6 @@ class RegisterInvariants:
     # --- configurations ---------------------------------------------------------------------------
 
     def on_configuration_adopted(self, epoch: int, configuration: Configuration) -> None:
-        """A member uses this configuration in the epoch."""
         if epoch not in self.configurations:
             check_quorum_intersection(configuration)
             before = self.configurations.get(epoch - 1)

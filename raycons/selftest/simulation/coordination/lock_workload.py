@@ -202,7 +202,6 @@ class LockCaller:
         self._client.claim_session.release_all(releases)
 
     def _take_extra_item(self, first: ItemClaim) -> None:
-        """Take another item, and return it at once."""
         claim_session = self._client.claim_session
 
         def granted(token: Any) -> None:

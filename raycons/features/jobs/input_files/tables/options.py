@@ -38,7 +38,6 @@ class ReadOptions(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.is_legacy or self.quotechar is not None or self.quoting is not None
 
     def given(self) -> dict[str, Any]:
-        """Return the options that differ from the defaults."""
         values = msgspec.structs.asdict(self).items()
         return {name: it for name, it in values if name in _NAMES and it != getattr(DEFAULTS, name)}
 

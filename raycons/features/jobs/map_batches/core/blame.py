@@ -78,7 +78,6 @@ class Blame(msgspec.Struct, frozen=True):
         return replace(self, tries=tries, tries_end=ends)
 
     def tries_by_row(self) -> dict[int, int]:
-        """Return the counts that `with_tries` has stored."""
         return {
             at: count
             for first, count in self.tries.items()

@@ -73,7 +73,6 @@ class CallSlots:
             return any(each.has_called for each in self._open)
 
     def has_room_for(self, shard: Shard) -> bool:
-        """Whether it is time to open this shard."""
         with self.lock:
             if self.must_stop or self._streak.write_error or self._is_full():
                 return False

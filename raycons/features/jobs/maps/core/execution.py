@@ -389,7 +389,6 @@ class RunExecution:
         return min((self._left_s(call, now) for call in self._calls), default=math.inf)
 
     def overdue(self, now: float) -> list[Call]:
-        """The calls that have exceeded `at_most`."""
         if not self._options.at_most_s:
             return []
         return [call for call in self._calls if self._left_s(call, now) <= 0]

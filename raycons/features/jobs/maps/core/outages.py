@@ -96,7 +96,6 @@ class BlockedWriters:
             self._runs[run] = _BlockedWriter(worker, error, now, now + wait_s)
 
     def stored(self, worker: WorkerId, now: float) -> None:
-        """A worker has reported a stored result."""
         self._last_writer = worker
         self._proven_nodes.add(worker.node)
         for each in self._runs.values():

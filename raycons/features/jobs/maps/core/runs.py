@@ -47,7 +47,6 @@ class RunOptions(NamedTuple):
 
     @property
     def units_per_call(self) -> int:
-        """The most units in one call of the function."""
         return self.batch_size or 1
 
     @property

@@ -205,7 +205,6 @@ class ClientProcess:
         await self._opened.enter_async_context(in_background(*([at_rate()] if rate else clients)))
 
     async def close(self) -> None:
-        """Stop the clients, and close their connections."""
         await self._opened.aclose()
 
 

@@ -46,7 +46,6 @@ class RecordTable:
         self._begun = RECORDS + secrets.randbelow(10**11)
 
     async def fill(self) -> None:
-        """Insert the records that all loads need."""
         while len(self._keys) < RECORDS:
             missing = min(CONCURRENT_INSERTS, RECORDS - len(self._keys))
             await asyncio.gather(*(self._insert(self._kv) for _ in range(missing)))

@@ -53,7 +53,6 @@ class EtcdReads:
 
     @property
     def oldest_revision(self) -> int:
-        """The oldest revision that a range may read."""
         return max(self._floor, self._versions.compacted)
 
     def raise_floor(self, revision: int) -> None:
@@ -62,7 +61,6 @@ class EtcdReads:
         self._state.put(Table.CURRENT, FLOOR, pack_revision(revision))
 
     def validate(self, asked: EtcdRange) -> Failed | None:
-        """The reason to refuse the range, or None."""
         refused = validate_readable(asked.revision, self.oldest_revision)
         return refused or validate_range(self._versions, asked)
 

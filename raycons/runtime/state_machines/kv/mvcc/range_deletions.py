@@ -206,7 +206,6 @@ class RangeDeletions:
         return self._counters[id].revision
 
     def count_deleted(self, id: int) -> None:
-        """A range deletion deleted one more record."""
         self._counters[id].deleted += 1
         self._changed.add(id)
 

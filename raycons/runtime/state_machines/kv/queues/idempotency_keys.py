@@ -54,7 +54,6 @@ class IdempotencyKeys:
         return None
 
     def start_retention(self, name: bytes, key: bytes, time_us: int) -> None:
-        """The item with this key has left its queue."""
         self._delete_expired(time_us)
         subject = _queue_and_key(name, key)
         noted = (self._state.get(_CURRENT, _KEY + subject) or b"")[_TIME_BYTES:]
