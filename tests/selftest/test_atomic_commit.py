@@ -11,10 +11,11 @@ from typing import Any
 
 import pytest
 
+from raycons.consensus.commitment import coordinator as shipped
 from raycons.errors import BadArgument
 from raycons.selftest.atomic_commit import paxos_commit, three_phase, two_phase
 from raycons.selftest.atomic_commit.contract import Role
-from raycons.selftest.atomic_commit.costs import Costs, costs_of, costs_of_raycons, write
+from raycons.selftest.atomic_commit.costs import Costs, costs_of
 from raycons.selftest.atomic_commit.protocols import (
     FAILURES,
     PARTICIPANTS,
@@ -235,6 +236,35 @@ def test_a_write_of_the_cluster_costs_what_raft_sends() -> None:
         run.line(line)
     between_members = run.world.delivered.total()
     assert write(3) == Costs(4, 2 + between_members, 3)
+
+
+def write(members: int) -> Costs:
+    """One write to a raycons cluster: request, append, its acknowledgement, answer."""
+    return Costs(4, 2 + 2 * (members - 1), members)
+
+
+def costs_of_raycons(participants: tuple[str, ...], members: int) -> Costs:
+    """Run one transaction of the shipped coordinator."""
+    core = shipped.Coordinator(participants)
+    costs = Costs()
+    round = core.begin()
+    while round:
+        following: list[shipped.Request] = []
+        requests = Costs()  # of the databases, which work in parallel
+        for request in round:
+            match request:
+                case shipped.Prepare(name):
+                    requests = Costs(2, requests.messages + 2, requests.forced_writes + 1)
+                    following += core.voted(name, shipped.Vote.YES)
+                case shipped.Decide(outcome):
+                    costs += write(members)
+                    following += core.decided(outcome)
+                case shipped.Finish(name):
+                    requests = Costs(1, requests.messages + 1, requests.forced_writes + 1)
+                    following += core.finished(name, done=True)
+        costs += requests
+        round = following
+    return costs
 
 
 def test_the_table_in_the_docs_has_the_counted_costs() -> None:

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 
 import msgspec
 
-from raycons.consensus.commitment import coordinator as shipped
 from raycons.selftest.atomic_commit.contract import ActorName, CoordinatorRole, Role, Step
 
 
@@ -43,33 +42,4 @@ def costs_of(roles: Sequence[Role]) -> Costs:
                 actors[target] = step.role
                 round.append((target, step))
                 costs += Costs(forced_writes=step.forced)
-    return costs
-
-
-def write(members: int) -> Costs:
-    """One write to a raycons cluster: request, append, its acknowledgement, answer."""
-    return Costs(4, 2 + 2 * (members - 1), members)
-
-
-def costs_of_raycons(participants: Sequence[ActorName], members: int) -> Costs:
-    """Run one transaction of the shipped coordinator."""
-    core = shipped.Coordinator(participants)
-    costs = Costs()
-    round = core.begin()
-    while round:
-        following: list[shipped.Request] = []
-        requests = Costs()  # of the databases, which work in parallel
-        for request in round:
-            match request:
-                case shipped.Prepare(name):
-                    requests = Costs(2, requests.messages + 2, requests.forced_writes + 1)
-                    following += core.voted(name, shipped.Vote.YES)
-                case shipped.Decide(outcome):
-                    costs += write(members)
-                    following += core.decided(outcome)
-                case shipped.Finish(name):
-                    requests = Costs(1, requests.messages + 1, requests.forced_writes + 1)
-                    following += core.finished(name, done=True)
-        costs += requests
-        round = following
     return costs
