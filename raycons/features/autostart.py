@@ -29,7 +29,6 @@ from raycons.runtime.cluster.ray_connection.shipping import lacks_raycons, worke
 from raycons.runtime.cluster.supervision.service import Service
 from raycons.runtime.forks import refuse_fork, without_ray
 from raycons.runtime.member.ray_support.lookup import call_in_thread
-from raycons.runtime.member.ray_support.portable import actor_options
 from raycons.runtime.serialization.pickles import dumps, loads
 from raycons.runtime.transport.tasks import report_death
 from raycons.util.backoff import doubled
@@ -125,9 +124,12 @@ def run_actor(
 
     runtime_env = (worker_runtime_env() or {}) | ({"env_vars": env_vars} if env_vars else {})
     actor: Any = ray.remote(kind).options(
-        **actor_options(ray_name(cluster, name, version)),
-        lifetime="detached",
+        name=ray_name(cluster, name, version),
+        namespace=NAMESPACE,
         get_if_exists=True,
+        lifetime="detached",
+        max_restarts=-1,
+        num_cpus=0,
         runtime_env=runtime_env,
     )
     return actor.remote(cluster, *arguments)
