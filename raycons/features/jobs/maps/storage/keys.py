@@ -38,15 +38,18 @@ late for a batch that was deleted, and another one of the same name has another 
 
 from collections.abc import Iterable
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from raycons.errors import Compacted, JobDeleted
-from raycons.features.jobs.maps.storage.spec import BatchSpec
 from raycons.features.kv.entries import Entry, Outcome
 from raycons.features.kv.handle import AsyncKv
 from raycons.features.kv.transactions import Condition, Step
 from raycons.runtime.client.shell import AsyncClient
+
+if TYPE_CHECKING:  # every program imports this module, for backups
+    from raycons.features.jobs.maps.storage.spec import BatchSpec
 
 ROOT = b"raycons/batches/"
 MADE = ROOT + b"made/"
