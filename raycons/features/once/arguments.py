@@ -12,6 +12,7 @@ from collections.abc import Buffer, Callable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
+from fractions import Fraction
 from functools import partial
 from hashlib import sha256
 from numbers import Integral, Number, Real
@@ -84,7 +85,7 @@ def _plain(value: Any) -> Any:
         return value
     if isinstance(value, bytes | bytearray):
         return {"bytes": _digest(value).hex()}
-    if isinstance(value, Real):  # also of numpy
+    if isinstance(value, Real) and not isinstance(value, Fraction):  # also of numpy
         return int(value) if isinstance(value, Integral) else float(value)
     if isinstance(value, _AS_TEXT | range):
         return {"text": str(value)}

@@ -5,6 +5,7 @@
 import asyncio
 from dataclasses import dataclass
 from datetime import date
+from fractions import Fraction
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -154,6 +155,11 @@ async def test_a_step_compares_no_objects_and_nothing_of_an_old_record(office: O
 def test_the_stored_digests_of_arguments_never_change() -> None:
     value = {"b": {"x", "y", 1.5}, "a": [None, 2, b"", Path("a")]}
     assert digest_arguments(train, [value], {})["1"].hex() == "402619059985b85a"
+
+
+def test_fractions_that_round_to_the_same_float_differ() -> None:
+    first, second = (digest_arguments(train, [Fraction(2**60 + n)], {}) for n in (0, 1))
+    assert first != second
 
 
 def test_a_long_list_is_digested_without_a_call_per_item() -> None:
