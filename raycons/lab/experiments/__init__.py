@@ -23,7 +23,8 @@ node_backends   a user's `Node` class on both bases
 
 results         tables, verdict and picture, from a back end or a saved record
 tables          converts rows to a DataFrame
-saved           that record, and its file
+terms           terms and ballots as values that sort; pickled tables name this module
+saved           an experiment's record, and its file
 explanations    the critical path of each operation
 outages         the periods in which clients waited
 elections       the phases of elections, and the steps that led to them

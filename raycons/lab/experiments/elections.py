@@ -17,7 +17,7 @@ from raycons.lab.bench.measures import CAMPAIGNING, failover_phases
 from raycons.lab.experiments.calls import Call
 from raycons.lab.experiments.saved import Setup
 from raycons.lab.experiments.steps import Change, InjectedFault
-from raycons.lab.experiments.tables import term_value
+from raycons.lab.experiments.terms import term_value
 from raycons.runtime.member.protocol import ReadLevel
 from raycons.trace.elections import Election, elections
 

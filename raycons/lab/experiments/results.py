@@ -35,7 +35,8 @@ from raycons.lab.experiments.objects.check import judge_object
 from raycons.lab.experiments.objects.workload import ObjectWorkload
 from raycons.lab.experiments.outages import OutageDetector
 from raycons.lab.experiments.steps import Change, InjectedFault
-from raycons.lab.experiments.tables import frame, term_value
+from raycons.lab.experiments.tables import frame
+from raycons.lab.experiments.terms import term_value
 from raycons.lab.experiments.verdict import Verdict, judge
 from raycons.lab.nodes.agreement import rival_leader_remarks
 from raycons.lab.variants.places import share_connections

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
+
+from raycons.lab.experiments.terms import BallotText
 
 if TYPE_CHECKING:
     import pandas
@@ -26,39 +27,3 @@ def frame(rows: Iterable[tuple[Any, ...]], columns: Mapping[str, type | None]) -
                 ballots = pandas.Series([row[place] for row in values])
             table[name] = ballots
     return table
-
-
-class BallotText(str):
-    """A ballot such as "12.2". It equals that string, but is ordered by its numbers.
-
-    >>> BallotText("9.1") < "12.2" < BallotText("12.10"), BallotText("9.1") == "9.1"
-    (True, True)
-    """
-
-    __slots__ = ()
-
-    def __lt__(self, other: object) -> bool:
-        return _key(self) < _key(other) if isinstance(other, str) else NotImplemented
-
-    def __le__(self, other: object) -> bool:
-        return _key(self) <= _key(other) if isinstance(other, str) else NotImplemented
-
-    def __gt__(self, other: object) -> bool:
-        return _key(self) > _key(other) if isinstance(other, str) else NotImplemented
-
-    def __ge__(self, other: object) -> bool:
-        return _key(self) >= _key(other) if isinstance(other, str) else NotImplemented
-
-
-def term_value(term: str) -> int | BallotText:
-    """A term of Raft as a number; a ballot stays text.
-
-    >>> term_value("7"), term_value("2.3")
-    (7, '2.3')
-    """
-    return int(term) if term.isdigit() else BallotText(term)
-
-
-def _key(text: str) -> list[str | int]:
-    parts = re.split(r"(\d+)", text)  # every second part is a number
-    return [int(part) if place % 2 else part for place, part in enumerate(parts)]

@@ -79,3 +79,7 @@ def test_the_remedies_in_the_manual_make_ballots_serializable(x: Experiment) -> 
     for plain in str(table.term[0]), json.loads(table.to_json(orient="records")):
         assert yaml.safe_load(yaml.safe_dump(plain)) == plain
         assert msgspec.json.decode(msgspec.json.encode(plain)) == plain
+
+
+def test_a_ballot_in_a_pickled_table_of_0_10_0_loads() -> None:
+    assert pickle.loads(b"craycons.lab.experiments.terms\nBallotText\n(V9.1\ntR.") < "12.2"
