@@ -13,7 +13,6 @@ from dataclasses import replace
 from types import CodeType
 from typing import Any
 
-import ray
 from rich.console import Console
 
 from raycons.arguments import check_int
@@ -151,8 +150,6 @@ def _collect(search: Search, seeds: range, parallel: int, result: CheckResult) -
 def _runs(search: Search, seeds: range, parallel: int) -> Generator[Run]:
     if parallel == 1:
         return (search.run(seed) for seed in seeds)
-    from raycons.lab.checking.driver import run_in_tasks  # which imports Ray
-
     return run_in_tasks(search, seeds, parallel)
 
 
@@ -214,6 +211,8 @@ def _package_of(value: object) -> str:
 
 def run_in_tasks(search: Search, seeds: range, parallel: int) -> Generator[Run]:
     """Yield the runs in the order of their seeds. Closing the generator cancels the tasks."""
+    import ray  # only a parallel check needs it
+
     users = search.protocol if isinstance(search.protocol, type) else type(search)
     pickled = pickle_with_class(search, users, *search.functions)
     join_or_start_ray()

@@ -74,6 +74,11 @@ def test_a_simulation_needs_no_ray(sandbox: Sandbox) -> None:
     assert "kill m" in run(sandbox, "-c", f"import sys; sys.modules['ray'] = None\n{program}")
 
 
+def test_a_check_needs_no_ray(sandbox: Sandbox) -> None:
+    program = "from raycons.lab import check; check('raft', seeds=1)"
+    run(sandbox, "-c", f"import sys; sys.modules['ray'] = None\n{program}")
+
+
 def test_each_call_of_a_replicated_class_counts_once_despite_a_kill(sandbox: Sandbox) -> None:
     printed = run(sandbox, EXAMPLES / "state_machine.py")
     assert "refused: ann cannot pay 500\n{'ann': 200, 'bob': 400, 'eve': 400}\n" in printed
