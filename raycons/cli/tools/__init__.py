@@ -9,4 +9,5 @@ proofs                       prints the measurements, the proofs and the verdict
 simulate, mutants, explore   the simulator, its planted bugs, and model checking
 check                        checks a recorded history
 report                       turns benchmark results into a web page
+report_experiments           reads saved experiments for that page
 """
