@@ -21,16 +21,16 @@ import sys
 from raycons.lab.bench.demo import run as demo
 from raycons.cli import main
 
-prove = demo._run_checks
+prove = demo.Ledger.proofs
 
 
-async def lose_a_write(cluster, ledger, progress):
+async def lose_a_write(ledger, cluster):
     client = next(c for c, writes in enumerate(ledger.outcomes) if writes[0] > 0)
     assert await cluster.kv().delete(f"ledger/{client:03d}/{0:08d}") == 1
-    return await prove(cluster, ledger, progress)
+    return await prove(ledger, cluster)
 
 
-demo._run_checks, demo.KILLS, demo.LOAD_S = lose_a_write, 1, 1.0
+demo.Ledger.proofs, demo.KILLS, demo.LOAD_S = lose_a_write, 1, 1.0
 sys.exit(main.run(["demo", "--report", sys.argv[1], "--format", "json"]))
 """
 
