@@ -37,11 +37,11 @@ def page(port: int, path: str) -> tuple[int, str]:
 @contextlib.contextmanager
 def hanging(cluster: GatewayCluster, ids: Iterable[int]) -> Iterator[None]:
     """These members keep their connections, but neither send nor receive."""
-    wirings = [cluster.local_cluster.members[id].transports for id in ids]
+    gates = [cluster.local_cluster.members[id].shell.gate for id in ids]
 
     async def lose(share: float) -> None:
-        for wiring in wirings:
-            wiring.drop_messages(outward=share, inward=share)
+        for gate in gates:
+            gate.drop_messages(outward=share, inward=share)
 
     cluster.run(lose(1.0))
     yield

@@ -208,7 +208,7 @@ def test_a_leader_that_is_cut_off_is_left_before_the_attempt_times_out(stage: St
     stage.warm_up()
     [(connection, _)] = stage.shell.direct._idle
     connection._socket.settimeout(None)
-    stage.on_leader(lambda member: member.transports._gate.isolate(clients=True))
+    stage.on_leader(lambda member: member.shell.gate.isolate(clients=True))
     assert stage.kv.add("n") == 1
 
 
@@ -216,7 +216,7 @@ def test_a_leader_that_is_cut_off_is_left_before_the_attempt_times_out(stage: St
 def test_without_an_answer_the_outcome_is_unknown(stage: Stage) -> None:
     stage.warm_up()
     for member in stage.cluster.members.values():
-        member.transports._gate.drop_messages(outward=1.0)
+        member.shell.gate.drop_messages(outward=1.0)
     with pytest.raises(errors.OutcomeUnknown):
         stage.kv.put("a", b"", timeout=1.1)
     assert stage.shell.session_position.in_doubt
@@ -227,7 +227,7 @@ def test_closing_the_handle_ends_the_wait_with_an_unknown_outcome(stage: Stage) 
     stage.warm_up()
     session = stage.shell._core.session
     stage.shell.direct._idle[0][0]._socket.settimeout(None)
-    stage.on_leader(lambda member: member.transports._gate.drop_messages(outward=1.0))
+    stage.on_leader(lambda member: member.shell.gate.drop_messages(outward=1.0))
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(stage.kv.put, "a", b"")
         eventually(lambda: session.open)
