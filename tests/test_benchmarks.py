@@ -55,6 +55,7 @@ def clone(sandbox: Sandbox, tmp_path: Path) -> Clone:
     return Clone(tmp_path, sandbox)
 
 
+@pytest.mark.long
 def test_a_second_run_compares_with_the_first_and_replaces_its_json(clone: Clone) -> None:
     command = (QUORUM, "-k", "3-voters", "--benchmark-max-time=0.01")
     assert "Median" in clone.pytest(*command, "--benchmark-json", "results.json")

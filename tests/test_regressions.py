@@ -109,6 +109,7 @@ def test_the_last_release_advances_with_the_changelog_and_the_known_commits(tmp_
     assert command.last_release([first, second], tmp_path) == second
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("processes")
 def test_the_command_fails_for_a_version_that_does_more_work(
     monkeypatch: pytest.MonkeyPatch,

@@ -211,7 +211,7 @@ def test_a_quick_test_fails_when_it_grows_slow(tmp_path: Path) -> None:
     }
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("workers", ["0", "1"])
 @pytest.mark.parametrize("place", ["twice", "teardown", "exit"])

@@ -262,6 +262,7 @@ def last_release(sandbox: Sandbox) -> Path:
     return old
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "form",
     [pytest.param(it, marks=() if it == "actor calls" else pytest.mark.long) for it in FORMS],

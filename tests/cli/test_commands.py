@@ -387,6 +387,7 @@ def test_the_bench_of_watches_collects_figures_from_every_process(console: Conso
     assert 0 < report["p50_ms"]["median"] <= report["p99_ms"]["median"]
 
 
+@pytest.mark.long
 def test_the_bench_of_actors_compares_a_durable_one_with_a_plain_one(console: Console) -> None:
     report = console.json("bench", "actor", "--name", "default", "--calls", "20", "--rounds", "1")
     assert report["latency_ratio"]["median"] > 0

@@ -96,6 +96,7 @@ def test_a_variant_that_loses_writes_fails_the_demo(sandbox: Sandbox) -> None:
     assert sandbox.run("check", history).returncode == 1
 
 
+@pytest.mark.long
 def test_a_sigterm_to_its_process_group_ends_the_demo_like_ctrl_c(sandbox: Sandbox) -> None:
     """If Ray got that signal too, the cleanup would wait for it, until Ray aborts the program."""
     data = sandbox.root / "data"

@@ -71,6 +71,7 @@ def console(processes: None, folder: Path) -> Iterator[Console]:
         sandbox.close()
 
 
+@pytest.mark.long
 def test_units_are_paged_and_retried_by_group_or_number(console: Console) -> None:
     def numbers(*options: str) -> list[int]:
         return [each["number"] for each in console.json("job", "units", "--failed", *options)]

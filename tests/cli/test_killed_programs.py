@@ -23,6 +23,7 @@ with raycons.start("mine", timeout=50) as cluster:
 """
 
 
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_killed_program_has_its_data_when_it_runs_again(sandbox: Sandbox) -> None:
     for before in (b"None", b"b'1'"):

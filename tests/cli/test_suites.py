@@ -9,6 +9,7 @@ from raycons.lab.bench.suite.runner import begin_suite
 from tests.cli.sandbox import Sandbox
 
 
+@pytest.mark.long
 def test_a_suite_that_cannot_begin_says_what_to_do(
     sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch
 ) -> None:

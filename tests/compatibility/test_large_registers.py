@@ -13,7 +13,7 @@ from tests import releases
 from tests.safety.process_cluster import Process, connect, found, introduce, until
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.long
 @pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("released", [{1, 2}, {3, 4}], ids=["from", "to"])
 def test_a_mixed_cluster_adds_a_member(tmp_path: Path, released: set[int]) -> None:

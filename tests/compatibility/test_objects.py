@@ -11,6 +11,7 @@ from tests.runtime.objects import programs
 from tests.runtime.objects.group import RemoteGroup
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("version", [pytest.param("0.9.0", marks=pytest.mark.long), "0.10.0"])
 def test_each_idiom_continues_from_a_snapshot_and_from_the_journal(

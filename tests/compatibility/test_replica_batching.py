@@ -19,6 +19,7 @@ CLIENTS = 16
 ROUNDS = 30
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("processes")
 def test_each_client_gets_its_own_answer_under_a_released_leader(
     tmp_path: Path, recordings: Recordings

@@ -19,6 +19,7 @@ return [...document.querySelectorAll("main *")]
 """
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("processes")
 def test_no_view_is_wider_than_its_window_and_the_keyboard_reaches_all(tmp_path: Path) -> None:
     (tmp_path / "style.css").write_text(pages.asset("style.css"))

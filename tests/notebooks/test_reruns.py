@@ -41,6 +41,7 @@ def run(runs: list[list[str]], home: Path, *, restarts: bool) -> None:
         execute(path, home)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "last", "restarts"),
     [

@@ -124,6 +124,7 @@ FORMS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", FORMS)
 def test_who_reads_and_who_compares(tmp_path: Path, form: str) -> None:
     protocol, duties, stores, agreeing = FORMS[form]

@@ -95,6 +95,7 @@ def find_and_replay(mutant: Mutant) -> None:
     assert again == first
 
 
+@pytest.mark.sampled(16)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", QUICK)
 def test_a_planted_bug_is_found_and_replays_to_the_same_step(name: str) -> None:
@@ -116,6 +117,7 @@ WORLDS = {(mutant.world, mutant.protocol): mutant for mutant in all_mutants()}
 QUICK_WORLDS = {(mutant.world, mutant.protocol) for mutant in map(find, QUICK)}
 
 
+@pytest.mark.sampled(8)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "mutant",
@@ -131,7 +133,15 @@ def test_the_world_of_a_mutant_breaks_nothing_without_it(mutant: Mutant) -> None
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mutant", all_mutants(), ids=lambda one: one.name)
-def test_every_mutant_can_be_planted_and_leaves_no_trace(mutant: Mutant) -> None:
+def test_every_mutant_can_be_planted(mutant: Mutant) -> None:
+    with mutant.applied():  # raises if the text that it edits is gone
+        pass
+
+
+@pytest.mark.sampled(12)
+@pytest.mark.slow
+@pytest.mark.parametrize("mutant", all_mutants(), ids=lambda one: one.name)
+def test_a_mutant_changes_the_code_and_leaves_no_trace(mutant: Mutant) -> None:
     before = code_of_shipped_functions()
     with mutant.applied():
         assert code_of_shipped_functions() != before

@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 
+import pytest
+
 from raycons import Cluster
 from raycons.dashboard.cache import FRESH_S
 from raycons.dashboard.parameters import url
@@ -47,6 +49,7 @@ def until(condition: Callable[[], Any], what: str) -> Any:
     return eventually(condition, within_s=60, what=what)
 
 
+@pytest.mark.long
 def test_find_the_failed_row_of_a_job_and_retry_it(
     cluster: Cluster, served: Served, browser: Browser, tmp_path: Path
 ) -> None:

@@ -5,6 +5,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 import raycons
 from raycons import Cluster
 from raycons.dashboard.listings import ROWS
@@ -82,6 +84,7 @@ def test_a_rare_error_behind_a_common_one_is_found_paged_and_retried(
     batch.delete()
 
 
+@pytest.mark.long
 def test_a_page_that_is_opened_later_has_the_history_and_the_retries(
     cluster: Cluster, served: Served, browser: Browser
 ) -> None:
@@ -103,6 +106,7 @@ def test_a_page_that_is_opened_later_has_the_history_and_the_retries(
     batch.delete()
 
 
+@pytest.mark.long
 def test_one_group_of_rows_and_one_of_items_is_retried(
     cluster: Cluster, served: Served, browser: Browser, tmp_path: Path
 ) -> None:

@@ -187,6 +187,7 @@ def test_caspaxos_shows_only_the_views_that_it_has(cluster_factory: ClusterFacto
         assert [served.ask(view)[0] for view in ("consensus", "queues")] == [200, 404]
 
 
+@pytest.mark.long
 def test_the_overview_begins_with_a_class_that_has_stopped(cluster_factory: ClusterFactory) -> None:
     class Bank:
         def crash(self) -> None:

@@ -94,6 +94,7 @@ def test_ray_is_not_joined_after_a_patch(steps: tuple[str, ...]) -> None:
     assert library in done.stderr.partition("raycons.errors.ClusterError: ")[2]
 
 
+@pytest.mark.long
 def test_a_patch_after_connect(
     cluster_factory: ClusterFactory, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

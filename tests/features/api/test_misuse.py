@@ -115,6 +115,7 @@ def test_a_handle_finds_its_cluster_again_after_a_stop_elsewhere(
     assert len(lines) == len(set(lines))
 
 
+@pytest.mark.long
 def test_a_handle_follows_a_cluster_that_resumes_without_ports(
     cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:

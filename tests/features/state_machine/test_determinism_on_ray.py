@@ -59,6 +59,7 @@ class Shop:
         return raycons.current_call().time, time.time()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("settings", FORMS)
 @pytest.mark.timeout(600)
 def test_ordinary_python_survives_failovers_restarts_and_upgrades(
@@ -181,6 +182,7 @@ print(json.dumps([len(shop.order())]))
 """
 
 
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_a_client_of_0_10_0_keeps_calling_through_a_rolling_upgrade(sandbox: Sandbox) -> None:
     old = releases.check_out(releases.VERSIONS["0.10.0"], sandbox.root / "old")

@@ -255,6 +255,7 @@ def test_one_command_gets_past_a_call_that_ends_every_member(
     assert cluster_factory.start(client=PATIENT).state_machine().balance("ann") == 2
 
 
+@pytest.mark.long
 def test_two_dropped_calls_stay_dropped_also_on_a_new_member(
     cluster_factory: ClusterFactory, tmp_path: Path
 ) -> None:
@@ -309,6 +310,7 @@ def test_callers_get_more_large_results_than_a_member_keeps_in_memory(
     assert asyncio.run(sizes()) == [4 << 20] * 100
 
 
+@pytest.mark.long
 def test_an_upgrade_that_takes_seconds_causes_no_election(cluster_factory: ClusterFactory) -> None:
     def version(seconds: float, error: Exception | None) -> type:
         def upgrade(self: Bank, _: int) -> None:

@@ -73,7 +73,7 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.long
 @pytest.mark.usefixtures("processes")
 @pytest.mark.parametrize("worker", [WORKER, STEP_WORKER], ids=["unit", "remote step"])
 def test_a_pool_calls_functions_of_the_script(worker: str, tmp_path: Path) -> None:

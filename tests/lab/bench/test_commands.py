@@ -105,6 +105,7 @@ def test_failover_reports_the_time_until_the_next_write(bench: Bench, name: str)
     assert report["failover_ms"]["p50"] > 0
 
 
+@pytest.mark.long
 def test_compare_relates_blocking_processes_to_those_of_etcd(bench: Bench) -> None:
     load = ("--processes=2", "--operation=write", "--seconds=1.5", "--rounds=1")
     ours, etcd = bench("compare", "--peers=etcd", *load)["rows"]

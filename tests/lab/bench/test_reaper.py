@@ -52,6 +52,7 @@ def kill_a_driver(sandbox: Sandbox) -> None:
         eventually(lambda: not data(), what="the stores are deleted")
 
 
+@pytest.mark.long
 def test_a_killed_driver_leaves_no_actors_and_no_stores(sandbox: Sandbox) -> None:
     def actors() -> list[str]:
         pids = session(head.process.pid)

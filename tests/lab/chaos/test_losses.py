@@ -126,6 +126,7 @@ def test_options_that_do_not_fit(
     assert said in capsys.readouterr().err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("place", [[], pytest.param(["--minio"], marks=pytest.mark.long)])
 @pytest.mark.usefixtures("processes")
 def test_a_map_a_queue_and_a_job_over_files_go_on_after_a_loss(

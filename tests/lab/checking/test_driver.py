@@ -74,6 +74,7 @@ def test_a_bad_argument_is_named(options: dict[str, Any]) -> None:
         check("raft", **options)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("ray_session")
 def test_ray_tasks_give_the_same_result() -> None:
     assert check("raft", seeds=5, parallel=2) == check("raft", seeds=5)

@@ -63,6 +63,7 @@ class Backends:
         assert pickle.loads(pickle.dumps(x)).check() == x.check()
 
     @pytest.mark.slow
+    @pytest.mark.sampled(1)
     @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
     def test_a_class_may_use_the_clock_ids_sets_and_globals(
         self, start: Start, protocol: str
@@ -251,6 +252,7 @@ class TestSimulated(Backends):
 class TestOnRay(Backends):
     backend = "ray"
 
+    @pytest.mark.sampled(1)
     @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
     def test_members_commit_and_elect_while_every_sync_takes_a_second(
         self, start: Start, protocol: str

@@ -22,7 +22,7 @@ def marked(case: Case) -> Any:
     return pytest.param(case, marks=[] if is_representative(case) else [pytest.mark.long])
 
 
-@pytest.mark.sampled(12)
+@pytest.mark.sampled(4)
 @pytest.mark.slow
 @pytest.mark.parametrize("case", [marked(case) for case in CASES], ids=str)
 def test_clients_wait_no_longer_than_designed(case: Case) -> None:

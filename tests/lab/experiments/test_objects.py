@@ -350,7 +350,7 @@ class Addressing(Scheduler):
         self.version = id(self)
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "invariant", "words"),
     [

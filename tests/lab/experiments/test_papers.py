@@ -31,6 +31,7 @@ def test_each_program_is_short_public_and_in_the_manual() -> None:
         assert f"`{path.name}`" in read("docs/reference/published-results.md")
 
 
+@pytest.mark.long
 def test_election_times() -> None:
     means = [program("election_time").mean_election_ms(failed) for failed in (1, 2)]
     assert means == pytest.approx([475, 650], rel=0.1)

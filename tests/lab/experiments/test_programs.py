@@ -79,11 +79,13 @@ def test_a_check_needs_no_ray(sandbox: Sandbox) -> None:
     run(sandbox, "-c", f"import sys; sys.modules['ray'] = None\n{program}")
 
 
+@pytest.mark.long
 def test_each_call_of_a_replicated_class_counts_once_despite_a_kill(sandbox: Sandbox) -> None:
     printed = run(sandbox, EXAMPLES / "state_machine.py")
     assert "refused: ann cannot pay 500\n{'ann': 200, 'bob': 400, 'eve': 400}\n" in printed
 
 
+@pytest.mark.long
 def test_a_scheduler_finishes_every_task_without_a_worker_and_its_leader(sandbox: Sandbox) -> None:
     assert "the leader dies\nall 30 tasks are done\n" in run(sandbox, EXAMPLES / "scheduler.py")
 

@@ -111,7 +111,7 @@ def transport(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(experiment, "experiment_spec", spec)
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(1)
 @pytest.mark.usefixtures("ray_session", "transport")
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize(

@@ -45,6 +45,7 @@ def test_clients_of_raft_have_places_and_a_hot_key(
     assert set(results.samples().kind) == {"write"}
 
 
+@pytest.mark.long
 def test_a_node_has_places_and_settings(tmp_path: Path) -> None:
     grid = {"locations": ["paris", "tokyo"], "conflicts": 1, "settings": {"wait_s": 0.1}}
     results = on_ray(Quorum, tmp_path, clients=4, **grid)

@@ -155,6 +155,7 @@ def write_grid(folder: Path, protocol: str) -> Path:
     return file
 
 
+@pytest.mark.long
 def test_a_grid_file_resumes_until_the_code_changes_and_opens_without_it(tmp_path: Path) -> None:
     code = tmp_path / "mine" / "queue.py"  # also the name of a module of Python's
     code.parent.mkdir()

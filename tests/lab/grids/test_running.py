@@ -71,6 +71,7 @@ def test_an_interrupted_sweep_cleans_up_and_resumes(
     assert begun == [0, 1, 1]
 
 
+@pytest.mark.long
 def test_each_connection_carries_its_share_of_either_load(monkeypatch: pytest.MonkeyPatch) -> None:
     put, puts = AsyncKv.put, Counter[object]()
 
@@ -110,6 +111,7 @@ def test_faults_mean_the_same_as_in_an_experiment() -> None:
     asyncio.run(story())
 
 
+@pytest.mark.long
 def test_actors_share_each_kind_of_load() -> None:
     results = lab.sweep(
         clients=5, processes=2, rate=[None, 40], fault=[None, "transfer"], rounds=1, seconds=3,
@@ -124,6 +126,7 @@ def test_actors_share_each_kind_of_load() -> None:
     assert rows.network_rtt_ms.min() > 0
 
 
+@pytest.mark.long
 def test_an_overload_is_a_result() -> None:
     results = lab.sweep(replicas=1, read_share=1, rate=500_000, rounds=1, seconds=6)
     (row,) = results.to_pandas().itertuples()

@@ -136,6 +136,7 @@ def test_unrelated():
 """
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("processes")
 def test_pytest_shows_the_whole_counterexample(tmp_path, monkeypatch):
     (tmp_path / "test_mine.py").write_text(TESTS)

@@ -9,6 +9,7 @@ from tests.lab.nodes.held_out import BUGS, PROTOCOLS
 FIRST_SEED = 7_310_000
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_held_out_bug_violates_safety(bug):

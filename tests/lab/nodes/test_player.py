@@ -91,6 +91,7 @@ def test_figure_8_fits_one_screen(browser, tmp_path):
     assert pane[0] <= name[0] < name[1] <= changed[0] + 1 < changed[1] <= pane[1] + 1
 
 
+@pytest.mark.long
 def test_a_notebook_with_several_players_and_without_scripts(browser, tmp_path):
     page, result = tmp_path / "notebook.html", check(Forgetful, seeds=3)
     outputs = result, simulate([(1.0, "crash", "leader")]), Scenario(Server)

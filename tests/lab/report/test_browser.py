@@ -71,6 +71,7 @@ def test_a_desktop_shows_whole_tables_and_both_charts_without_scrolling(tmp_path
     assert "processes shared 2 cores" in seen["notes"][0]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("processes")
 def test_a_report_is_whole_on_phone_and_desk_in_the_dark_and_by_keyboard(tmp_path: Path) -> None:
     directory = tmp_path / "a_directory_with_a_name_that_is_much_longer_than_a_phone_is_wide"

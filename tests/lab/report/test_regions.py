@@ -105,6 +105,7 @@ def test_a_trend_follows_the_size_although_the_locations_grow_with_it() -> None:
     assert "Median latency against replicas" in results.report().page.read_text()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("run", ["spread", "faults"])
 def test_a_protocol_has_one_color_in_all_lines_and_bars(
     run: str, request: pytest.FixtureRequest

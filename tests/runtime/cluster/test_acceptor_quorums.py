@@ -17,6 +17,7 @@ ROLES = raycons.Roles(proposers=1, proxies=0, replicas=1)
 GRID = raycons.Grid([[1, 2], [3, 4]])
 
 
+@pytest.mark.long
 @pytest.mark.timeout(240)
 def test_a_grid_replaces_an_acceptor_in_its_place_and_resumes(
     cluster_factory: ClusterFactory, recordings: Recordings

@@ -23,6 +23,7 @@ def shown_by_ray(actor: Any) -> str:
     return str(ActorTableData.FromString(row).repr_name)
 
 
+@pytest.mark.long
 def test_separate_roles_are_named_also_after_a_resume(
     cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:

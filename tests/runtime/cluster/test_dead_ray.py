@@ -67,6 +67,7 @@ def kill_with_its_ray(program: subprocess.Popen[str]) -> None:
             process.kill()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["is killed", pytest.param("ends", marks=pytest.mark.long)])
 def test_the_second_of_two_programs_fails_when_the_first_has_ended(
     sandbox: Sandbox, end: str

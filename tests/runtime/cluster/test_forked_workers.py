@@ -2,6 +2,7 @@
 
 import os
 
+import pytest
 import ray
 
 
@@ -16,6 +17,7 @@ def test_workers_draw_different_ids(ray_session: None) -> None:
     assert [len(set(column)) for column in zip(*drawn, strict=True)] == [4, 4]
 
 
+@pytest.mark.long
 def test_a_worker_gets_its_variables_as_ray_gives_them(ray_session: None) -> None:
     @ray.remote(num_cpus=0)
     def read() -> str:

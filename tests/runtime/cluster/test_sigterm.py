@@ -86,6 +86,7 @@ def terminated(process: subprocess.Popen[str]) -> tuple[int, list[str]]:
     return process.returncode, output.split()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("lines", "code", "output"),
     [

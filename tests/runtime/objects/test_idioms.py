@@ -47,6 +47,7 @@ def run(
                 group.restart(1)
 
 
+@pytest.mark.sampled(8)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "form",  # the next test has all forms
@@ -57,6 +58,7 @@ def test_an_idiom_behaves_like_a_plain_object(title: str, form: str, tmp_path: P
     run([title], form, tmp_path)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("form", programs.FORMS)
 def test_all_idioms_work_together(form: str, tmp_path: Path) -> None:
@@ -79,12 +81,14 @@ def run_ordinary(titles: list[str], form: str, folder: Path) -> None:
     run(titles, form, folder, check)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("title", ORDINARY)
 def test_an_ordinary_idiom_has_the_same_values_everywhere(title: str, tmp_path: Path) -> None:
     run_ordinary([title], "script", tmp_path)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("form", programs.FORMS)
 def test_all_ordinary_idioms_work_together(form: str, tmp_path: Path) -> None:

@@ -70,6 +70,7 @@ def test_the_api_server_makes_no_requests(tmp_path: Path) -> None:
         assert services.start_ray_process(words, "dashboard")[-1] != "0"
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", STARTS)
 def test_a_program_starts_the_api_server_through_raycons(sandbox: Sandbox, name: str) -> None:
     output = subprocess.check_output(

@@ -48,6 +48,7 @@ print(json.dumps(pids))
 """
 
 
+@pytest.mark.long
 def test_only_the_deaths_of_raycons_processes_are_hidden(
     cluster_factory: ClusterFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -43,6 +43,7 @@ def output_of(*arguments: str, env: dict[str, str] | None = None) -> list[str]:
     return done.stdout.splitlines()
 
 
+@pytest.mark.long
 def test_each_name_is_hidden_in_turn(
     cluster_factory: ClusterFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -135,6 +135,7 @@ def test_acceptors_killed_under_a_proposal_come_back_and_remember(start: Start) 
     check_order(synod.chart())
 
 
+@pytest.mark.long
 def test_a_fault_is_in_effect_when_its_call_returns_and_calls_await_the_restart(
     start: Start,
 ) -> None:

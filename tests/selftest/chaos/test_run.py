@@ -112,6 +112,7 @@ def test_each_proof_fails_where_its_claim_is_not_true(
     assert Path(report.history).parent == cluster_factory.root
 
 
+@pytest.mark.long
 def test_what_cannot_be_read_in_the_end_is_a_proof_that_fails(
     cluster_factory: ClusterFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -25,6 +25,7 @@ def lower_limits(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "SMALL_BYTES", 50)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", GROUP_PROTOCOLS)
 def test_delayed_answers_and_short_pages_violate_no_invariant(
@@ -50,6 +51,7 @@ def favors(scenario: Scenario, event: str) -> bool:
     return has_long_frames and scenario.value_bytes >= 400
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.slow
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("protocol", GROUP_PROTOCOLS)

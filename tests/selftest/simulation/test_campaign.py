@@ -96,6 +96,7 @@ def test_a_long_campaign_finds_nothing_and_misses_nothing() -> None:
     assert campaign.never_reached == [], replay(campaign)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("processes")
 def test_jobs_do_not_change_the_result(recwarn: pytest.WarningsRecorder) -> None:
     with ThreadPoolExecutor() as threads:  # with which Python warns about a fork

@@ -67,6 +67,7 @@ def s3(server: MockServer, monkeypatch: pytest.MonkeyPatch) -> S3:
     return bucket
 
 
+@pytest.mark.long
 def test_a_start_outlasts_a_busy_bucket_and_a_later_one_brings_new_keys(
     s3: S3, server: MockServer, cluster_factory: ClusterFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:

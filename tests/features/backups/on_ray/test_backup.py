@@ -102,6 +102,7 @@ def test_a_cluster_is_restored_with_everything_as_of_one_moment(
     assert copy.queue("jobs").put(3).id > after_backup
 
 
+@pytest.mark.long
 @pytest.mark.timeout(180)
 def test_only_a_cluster_of_the_old_name_goes_on_by_itself(
     cluster_factory: ClusterFactory, copies: ClusterFactory, tmp_path: Path

@@ -81,6 +81,7 @@ def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iter
     cluster_factory.clear()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "runs",
     [(AS_SCRIPT, IMPORTED, AS_SCRIPT), pytest.param((IMPORTED, AS_SCRIPT), marks=pytest.mark.long)],

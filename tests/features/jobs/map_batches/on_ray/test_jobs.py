@@ -43,6 +43,7 @@ class Embedder:
         return {"id": batch["id"], "vector": vectors, "image": vectors.reshape(-1, 2, 2)}
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::DeprecationWarning:ray.data.context")  # about its own defaults
 def test_each_reader_finds_each_row_once(cluster: Cluster, tmp_path: Path) -> None:
     write_ids(tmp_path / "in/day=1/a.parquet", range(5000))
@@ -73,6 +74,7 @@ def test_each_reader_finds_each_row_once(cluster: Cluster, tmp_path: Path) -> No
         list(job)
 
 
+@pytest.mark.long
 def test_a_bad_row_fails_alone_and_is_tried_again_alone(cluster: Cluster, tmp_path: Path) -> None:
     def run(*, is_mended: bool, **more: Any) -> raycons.FileJob:
         def score(batch: Batch) -> Batch:
@@ -124,6 +126,7 @@ def test_a_bad_row_fails_alone_and_is_tried_again_alone(cluster: Cluster, tmp_pa
     assert (out / "_SUCCESS").exists() and not (out / "_failed").exists()
 
 
+@pytest.mark.long
 def test_a_coroutine_that_blocks_its_loop_fails_alone(cluster: Cluster, tmp_path: Path) -> None:
     class Blocker:
         async def __call__(self, batch: Batch) -> Batch:

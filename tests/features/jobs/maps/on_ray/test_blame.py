@@ -20,6 +20,7 @@ def cluster(
     raycons.stop("blame", destroy=True, path=root)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ["task", "class", "concurrency"])
 def test_a_unit_that_breaks_its_process_fails_alone(cluster: raycons.Cluster, kind: str) -> None:
     def embed(number: int) -> int:

@@ -62,6 +62,7 @@ def test_a_unit_that_runs_during_a_change_gets_the_new_function(
     assert list(batch) == ["new"]
 
 
+@pytest.mark.long
 def test_a_mended_helper_gets_the_failed_units_of_a_paused_batch(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -38,6 +38,7 @@ def one_free_cpu() -> Iterator[None]:
         ray.util.remove_placement_group(group)
 
 
+@pytest.mark.long
 def test_what_the_program_has_made_serves_in_every_kind_of_unit(cluster: Cluster) -> None:
     def parts_of(handle: Any) -> tuple[Any, ...]:
         locks = handle.lock("one"), handle.semaphore("few", 2), handle.rwlock("rw").write()
@@ -101,7 +102,7 @@ def test_a_unit_keeps_a_handle_of_its_own_and_waits_for_permits_off_the_clock(
     assert [*cluster.map("own", Ask, range(30), **options)] == [*range(30)]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ["function", "coroutine", "thread", "class", "concurrency"])
 def test_maps_nest_although_the_outer_one_takes_all_cpus(cluster: Cluster, kind: str) -> None:
     def function(count: int) -> int:

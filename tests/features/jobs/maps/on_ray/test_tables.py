@@ -86,6 +86,7 @@ def test_a_class_and_files_take_several_iterables(cluster: Cluster, tmp_path: Pa
     ]
 
 
+@pytest.mark.long
 def test_a_file_goes_into_a_bucket(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     from raycons.lab.bench.archive.minio import minio_server
     from tests.features.archive.minio import MinIO

@@ -47,6 +47,7 @@ def test_instances_take_what_there_is_and_give_it_back(cluster: Cluster) -> None
     batch.delete()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_class", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_no_unit_is_blamed_for_a_function_that_cannot_be_loaded(
     cluster: Cluster, tmp_path: Path, is_class: bool
@@ -98,6 +99,7 @@ def test_a_batch_waits_if_ray_has_lost_its_modules(cluster: Cluster) -> None:
     batch.delete()
 
 
+@pytest.mark.long
 def test_a_batch_names_what_ray_does_not_start(cluster: Cluster) -> None:
     class Instance:
         def __call__(self, number: int) -> int:
@@ -165,6 +167,7 @@ def test_the_retries_of_a_task_are_those_of_each_unit(cluster: Cluster, tmp_path
     assert [len((tmp_path / how).read_text()) for how in kinds] == [2, 1, 2]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("lost", ["an ObjectRef", "an actor"])
 def test_a_batch_waits_for_a_program_if_a_reference_is_lost(
     cluster: Cluster, tmp_path: Path, lost: str
