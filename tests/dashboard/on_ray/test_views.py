@@ -307,7 +307,7 @@ def test_handles_for_asyncio_show_their_tables_when_the_cluster_has_answered(
 
 @pytest.mark.parametrize("limit", [-1, 201, 1.5])
 def test_a_page_has_a_limit(cluster: Cluster, limit: Any) -> None:
-    with pytest.raises(raycons.BadArgument, match="up to 200"):
+    with pytest.raises(raycons.BadArgument, match="from 0 to 200"):
         cluster.queue_stats(limit=limit)
 
 
