@@ -36,6 +36,8 @@ Each write of data requires the draft or the spec in the same transaction. So no
 late for a batch that was deleted, and another one of the same name has another identity.
 """
 
+from __future__ import annotations
+
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING
