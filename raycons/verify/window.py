@@ -6,6 +6,7 @@ latter, start in an unknown state, and let operations in progress at T take effe
 cannot make a possible history impossible.
 """
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
@@ -30,6 +31,9 @@ def refute(
     if position == len(order.by_return):
         return None
     near = [op for op, opens in zip(ops, order.opens, strict=True) if opens <= position]
+    # The later operations are left out, although they may explain a return from this time on.
+    later = (op.call for op, opens in zip(ops, order.opens, strict=True) if opens > position)
+    horizon = min(later, default=math.inf)
     limit = None
     for size in CUT_SIZES:
         if size >= position or limit == search.stuck_at:
@@ -40,7 +44,7 @@ def refute(
         reached: list[int] = []
         for start in model.states(window) or ():
             trial = LinearizationSearch(window, model, start, late)
-            if trial.run(MAX_STEPS_WITHOUT_PROGRESS) is not False:
+            if trial.run(MAX_STEPS_WITHOUT_PROGRESS) is not False or trial.stuck_at >= horizon:
                 reached.clear()
                 break
             reached.append(trial.stuck_at)

@@ -38,6 +38,19 @@ def test_a_cut_changes_no_verdict(ops: list[Operation]) -> None:
         assert answer(ops) == (YES if is_linearizable(ops, KeyValue()) else NO)
 
 
+@pytest.mark.usefixtures("cut_everywhere")
+def test_a_later_write_may_explain_a_read_that_is_in_progress() -> None:
+    ops = [
+        Operation(2, "get", "x", call=0, returned=None),
+        Operation(0, "get", "x", call=0, returned=0),
+        Operation(2, "get", "x", call=1, returned=2),
+        Operation(0, "get", "x", call=1, returned=1, out="a"),
+        Operation(0, "delete", "x", call=2, returned=None),
+        Operation(1, "put", "x", call=0, returned=0, value="a"),
+    ]
+    assert answer(ops) == YES
+
+
 def reads(*values: str | None) -> list[Operation]:
     """One client's reads of these values, one after the other."""
     return [op(1, "get", 10 * n, 10 * n + 1, out=value) for n, value in enumerate(values)]
