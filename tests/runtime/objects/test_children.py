@@ -198,11 +198,10 @@ def test_a_member_kills_a_snapshot_that_uses_up_the_memory_and_backs_off(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def left_bytes(_: object) -> int:
-        children = psutil.Process().children()
-        used = sum(getattr(it.memory_full_info(), "uss", 0) for it in children if it.pid > newest)
-        return 100 * MIB - used
+        children = set(psutil.Process().children()) - earlier
+        return 100 * MIB - sum(getattr(it.memory_full_info(), "uss", 0) for it in children)
 
-    newest = max((each.pid for each in psutil.Process().children()), default=0)
+    earlier = set(psutil.Process().children())
     monkeypatch.setattr(memory.MemoryLimit, "left_bytes", left_bytes)
     monkeypatch.setattr(snapshots, "PAUSE_RATIO", 0)
     machine = (group := member()).machines[0]
