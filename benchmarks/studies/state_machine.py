@@ -29,7 +29,6 @@ from benchmarks.studies import tuned_syncobj
 from benchmarks.studies.tuned_syncobj import NAMES, VALUE
 from raycons import aio
 from raycons.aio import AsyncCluster
-from raycons.config import MIB
 from raycons.lab.bench.availability.failover import run_trials
 from raycons.lab.bench.availability.faults import LeaderFaultInjector
 from raycons.lab.bench.harness.arena import private_ray
@@ -302,7 +301,6 @@ async def large(sizes: Sizes) -> list[Row]:
             f"{of}: longest call, ms": load.percentile_ms(100),
             f"{of}: elections per round": elections,
             f"{of}: time in snapshots, %": 100 * snapshots_s / seconds,
-            f"{of}: size of a snapshot, MiB": copies_of(after)[0].snapshot_bytes / MIB,
         }
 
     async with deployed(Table) as ours:
