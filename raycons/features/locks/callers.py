@@ -38,7 +38,7 @@ class Caller:
 
     @property
     def heir(self) -> Caller | None:
-        """The caller that it acted for, once it has ended, as the task of a `wait_for` does."""
+        """The caller that it acted for, once it has ended, as the task of a `gather` does."""
         return self._parent() if self._parent is not None and self.has_ended else None
 
 

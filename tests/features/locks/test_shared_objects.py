@@ -261,7 +261,7 @@ async def test_a_task_and_its_children_cannot_use_the_claim_of_the_next_task() -
 
 
 @on_a_loop
-async def test_a_task_acquires_a_lost_lock_again_through_wait_for() -> None:
+async def test_a_task_acquires_a_lost_lock_again_through_gather() -> None:
     local_cluster = LocalCluster()
     lock = limited(local_cluster, 1.0)
 
@@ -269,7 +269,7 @@ async def test_a_task_acquires_a_lost_lock_again_through_wait_for() -> None:
         await lock.acquire()
         first = lock.token
         await lock.lost.wait()
-        await asyncio.wait_for(lock.acquire(), SOON_S)
+        await asyncio.gather(lock.acquire(timeout=SOON_S))
         assert lock.token > first and not lock.lost.is_set()
         await lock.release()
 
@@ -300,7 +300,7 @@ async def test_a_lock_that_was_acquired_again_and_released_is_no_longer_lost() -
     async def work() -> None:
         await lock.acquire()
         await lock.lost.wait()
-        await asyncio.wait_for(lock.acquire(), SOON_S)
+        await asyncio.gather(lock.acquire(timeout=SOON_S))
         await lock.release()
         assert not lock.lost.is_set()
         await unrelated(lock.acquire())
