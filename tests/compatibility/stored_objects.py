@@ -22,7 +22,7 @@ from tests.runtime.objects import programs
 from tests.runtime.objects.idioms import IDIOMS
 from tests.runtime.state_machines.dict_state import DictState
 
-FORMAT = {"0.9.0": 8, "0.10.0": 9}[raycons.__version__]
+FORMAT = 8 if raycons.__version__ == "0.9.0" else 9
 
 
 def encoded(machine: ObjectMachine, method: str, arguments: Any) -> bytes:
