@@ -36,7 +36,9 @@ def test_a_follower_outside_the_last_quorum_gets_its_entries_later() -> None:
 def test_accepts_are_repeated_only_if_a_member_disconnects(peer: int, repeated: list[int]) -> None:
     one = elect(started(), 2)
     propose(one, b"a")
+    one.drain(NOW)
     one.connection_lost(peer, NOW)
+    assert one.pending == bool(repeated)
     assert recipients(one, Accept) == repeated
 
 
@@ -95,3 +97,12 @@ def test_slow_answers_count_as_distance_only_if_the_peer_has_caught_up(
         now += 0.5
         one.receive(3, HeartbeatReply(one.term, one.rounds.newest, 0.0, known, known), now)
     assert one.round_trips.excessive_s({3}, now) == distance_s
+
+
+def test_the_distance_of_a_peer_is_its_shortest_round_trip() -> None:
+    one, now = elect(started(), 2), NOW
+    for rtt_s in 0.5, 0.25, 0.75:
+        one.tick(now)
+        now += rtt_s
+        one.receive(3, HeartbeatReply(one.term, one.rounds.newest, 0.0, 0, 0), now)
+    assert one.progress[3].distance_s == 0.25
