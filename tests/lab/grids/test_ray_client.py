@@ -29,7 +29,7 @@ async def closed_port(host, port, **_):
 async def measure_load(cluster, clients, *arguments, measure=clusters.measure_load):
     links.append(Path(cluster.cluster_spec.settings.path))
     assert list(disk.glob(f"raycons-*/{cluster.name}/replica-1"))
-    assert clients._actors
+    assert clients._pool.actors
     return await measure(cluster, clients, *arguments)
 
 links, clusters.measure_load = [], measure_load
