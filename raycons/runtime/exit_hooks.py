@@ -97,6 +97,8 @@ def skip_ray_shutdown() -> None:
     reference that stays, and the process ends without waiting for the library's destructors.
     """
     atexit.unregister(sys.modules["ray"].shutdown)
+    if is_ending():  # `atexit` has already copied its list of handlers
+        patches.disable_shutdown()
     patches.keep_connections()
     skip_destructors()
 

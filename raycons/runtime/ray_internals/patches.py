@@ -180,6 +180,15 @@ def skip_exception_report() -> None:
 
 
 @optional()
+def disable_shutdown() -> None:
+    """Make `ray.shutdown` do nothing, also for `atexit`, which holds the function itself."""
+    wrapper = sys.modules["ray"].shutdown
+    for cell in wrapper.__closure__ or ():
+        if cell.cell_contents is wrapper.__wrapped__:
+            cell.cell_contents = lambda *_, **__: None
+
+
+@optional()
 def keep_connections() -> None:
     """Keep Python from destroying the objects that hold Ray's connections when it exits."""
     from ray._private.state import state

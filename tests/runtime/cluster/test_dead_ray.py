@@ -83,7 +83,6 @@ def test_the_second_of_two_programs_fails_when_the_first_has_ended(
     assert "shut down with the program that started it" in errors
 
 
-@pytest.mark.long
 def test_programs_end_while_the_head_is_paused(sandbox: Sandbox) -> None:
     with (
         ready(FIRST, sandbox) as first,
