@@ -213,19 +213,12 @@ async def on_every_node(function: Callable[..., Any], arguments: Sequence[Any]) 
     accept no connection. Workers that cannot import raycons get it from this process (`shipping`).
     """
     try:
-        return await _on_every_node(function, arguments)
+        return await on_nodes(function, arguments)
     except RuntimeError as error:
         if not shipping.lacks_raycons(error):
             raise
     await install_raycons()
-    return await _on_every_node(function, arguments)
-
-
-async def on_nodes(
-    nodes: Collection[str], function: Callable[..., Any], arguments: Sequence[Any]
-) -> dict[str, Any]:
-    """As `on_every_node`, for the living ones among `nodes`; call it in a worker."""
-    return await _on_every_node(function, arguments, only=nodes)
+    return await on_nodes(function, arguments)
 
 
 async def install_raycons() -> None:
@@ -233,19 +226,20 @@ async def install_raycons() -> None:
 
     Raises ClusterError if that fails.
     """
-    bare = await _on_every_node(shipping.missing_packages_task(), ())
+    bare = await on_nodes(shipping.missing_packages_task(), ())
     log.info("event=raycons-sent nodes=%d bare=%d", len(bare), sum(map(bool, bare.values())))
     waits_for(None, "Ray to install raycons on its nodes")
     await asyncio.to_thread(shipping.upload_raycons, with_packages=any(bare.values()))
-    await _on_every_node(shipping.noop_task(), (), timeout_s=INSTALL_S)
+    await on_nodes(shipping.noop_task(), (), timeout_s=INSTALL_S)
 
 
-async def _on_every_node(
+async def on_nodes(
     function: Callable[..., Any],
     arguments: Sequence[Any],
-    timeout_s: float | None = None,
     only: Collection[str] | None = None,
+    timeout_s: float | None = None,
 ) -> dict[str, Any]:
+    """As `on_every_node`, but without installing raycons. `only` selects the nodes."""
     import ray
 
     alive = [node for node in await call_in_thread(ray_nodes) if node["Alive"]]
@@ -256,7 +250,8 @@ async def _on_every_node(
     here = ray.get_runtime_context().get_node_id() if in_worker() else None
     # The tasks that a worker starts inherit its environment.
     environment = shipping.worker_runtime_env() if here is None else None
-    task = ray.remote(num_cpus=0, max_retries=0, runtime_env=environment or {})(function)
+    # Ray repeats a task whose call was lost, so `function` must be idempotent.
+    task = ray.remote(num_cpus=0, max_retries=2, runtime_env=environment or {})(function)
 
     async def run(raylet: Mapping[str, Any]) -> Any:
         node = raylet["NodeID"]

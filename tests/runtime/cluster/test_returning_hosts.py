@@ -85,7 +85,7 @@ class Scene:
     async def _inspect_hosts(self, *_: object) -> list[HostReport]:
         return [*map(self._report, sorted(self.nodes))]
 
-    async def _on_nodes(self, nodes: list[str], *_: object) -> dict[str, HostReport]:
+    async def _on_nodes(self, _: object, __: object, nodes: list[str]) -> dict[str, HostReport]:
         self.asked += nodes
         return {node: self._report(node) for node in nodes}
 

@@ -74,7 +74,7 @@ def test_a_call_is_made_again_once_the_workers_have_raycons(
     def send(*, with_packages: bool) -> None:
         sent.append(with_packages)
 
-    monkeypatch.setattr(hosts, "_on_every_node", on_every_node)
+    monkeypatch.setattr(hosts, "on_nodes", on_every_node)
     monkeypatch.setattr(shipping, "upload_raycons", send)
     assert asyncio.run(hosts.on_every_node(hosts.look_here, ("prod", None))) == {"n1": True}
     assert sent == [True]
@@ -84,7 +84,7 @@ def test_other_failures_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     async def refuse(*asked: Any) -> None:
         raise ClusterError("the disk is gone")
 
-    monkeypatch.setattr(hosts, "_on_every_node", refuse)
+    monkeypatch.setattr(hosts, "on_nodes", refuse)
     with pytest.raises(ClusterError, match="the disk is gone"):
         asyncio.run(hosts.on_every_node(hosts.look_here, ("prod", None)))
 

@@ -65,10 +65,9 @@ class StrayStores:
 
     async def _ask(self, cluster_spec: ClusterSpec, nodes: list[str], now: float) -> None:
         self._due |= dict.fromkeys(nodes, now + RECHECK_S)
+        arguments = cluster_spec.name, cluster_spec.settings.path
         try:
-            hosts = await on_nodes(
-                nodes, look_here, (cluster_spec.name, cluster_spec.settings.path)
-            )
+            hosts = await on_nodes(look_here, arguments, nodes)
         except RayconsError as error:  # this must not delay a repair
             log.warning("event=stores-not-checked cluster=%s error=%s", cluster_spec.name, error)
             return
