@@ -226,7 +226,7 @@ class Engine:
             self.replica.receive(sender, message, now)
         elif type(message) is Propose:
             if self.is_leader:
-                self._proposals.propose(message.command, now)
+                self._proposals.propose_once(message.command, now)
         elif type(message) is CopyReport:
             self._service.copies.add(sender, message, now)
         elif not self._service.handle_peer(sender, message, now):

@@ -31,6 +31,7 @@ class Proposals:
         self._service = service
         self._ports = ports
         self._held = service.command_pacer.held
+        self._pending: dict[bytes, EntryId] = {}  # of `propose_once`, until they are committed
         self.linger = Linger(service.in_flight, service.window, duty)
 
     def step(self, now: float) -> None:
@@ -66,9 +67,18 @@ class Proposals:
         if isinstance(self._service, ReplicaService):
             self._service.submit_due(command, now)
         elif self._replica.role == "leader":
-            self.propose(command, now)
+            self.propose_once(command, now)
         elif self._replica.leader:
             self._ports.send(self._replica.leader, Propose(command))
+
+    def propose_once(self, command: bytes, now: float) -> None:
+        """Skip the repetitions of an uncommitted command, which could saturate a slow link."""
+        replica, pending = self._replica, self._pending
+        for earlier, id in [*pending.items()]:
+            if id.term != replica.term or id.index <= replica.commit:
+                del pending[earlier]
+        if command not in pending and isinstance(new := self.propose(command, now), EntryId):
+            pending[command] = new
 
     def propose(self, command: bytes, now: float) -> EntryId | Refusal:
         """Propose a command of the state machine at the leader, after those that linger."""
