@@ -99,8 +99,7 @@ def long_leases(drawn: Scenario) -> Scenario:
 def leased_with_delays(drawn: Scenario) -> Scenario:
     """Long leases, and late answers because of a slow network or a paused leader."""
     return replace(
-        stale_leaders(drawn),
-        lease_s=2 * drawn.raft.election_timeout_s,
+        long_leases(drawn),
         weather=NetworkConditions(delay_s=0.001, jitter_s=0.05),
         rates={"pause": 2.0, "partition": 1.0, "tear": 0.5},
     )

@@ -150,8 +150,6 @@ class PaxosState(ReplicaState):
 
     def era_at(self, slot: Index) -> Era:
         """The era of a slot above the chosen prefix, and not beyond the window."""
-        if len(self.eras) == 1:
-            return self.eras[0]
         for era in reversed(self.eras):
             if era.first <= slot:
                 return era
