@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 
-from raycons.errors import BadArgument, OutcomeUnknown, Refused
+from raycons.errors import BadArgument, OutcomeUnknown, Refused, Unavailable
 from raycons.runtime.cluster.connection import find_live_members
 from raycons.runtime.cluster.member_actors import ClusterSpec
 from raycons.runtime.cluster.objects import has_applied
@@ -48,13 +48,14 @@ async def skip_call(
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             while True:
-                for member in (await find_live_members(cluster)).values():
-                    with contextlib.suppress(ray.exceptions.RayError):
-                        await member.handle.skip_call.remote(id)
+                with contextlib.suppress(Unavailable):  # the next call may have killed them all
+                    for member in (await find_live_members(cluster)).values():
+                        with contextlib.suppress(ray.exceptions.RayError):
+                            await member.handle.skip_call.remote(id)
+                    copies = [each.state_machine for each in (await status()).replicas]
+                    if any(copy is not None and copy.stopped_at != id for copy in copies):
+                        return method
                 await asyncio.sleep(POLL_S)
-                copies = [each.state_machine for each in (await status()).replicas]
-                if any(copy is not None and copy.stopped_at != id for copy in copies):
-                    return method
     raise OutcomeUnknown.timed_out(
         f"the members have not dropped call {id} yet, and may lack a quorum; see `raycons status`"
     )
