@@ -50,6 +50,7 @@ def test_it_finds_all_code_that_did_not_run_except_declarations(tmp_path: Path) 
     ]
 
 
+@pytest.mark.slow
 def test_nothing_counts_while_a_bug_is_planted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -159,6 +159,7 @@ def test_the_python_blocks_run(sandbox: Sandbox, tmp_path: Path) -> None:
     assert b"members" not in done.stderr  # a program that ends leaves in silence
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", PAGES)
 def test_commands_in_text_blocks_exist(page: str) -> None:
     for block in blocks(page, "text"):

@@ -41,6 +41,7 @@ def test_a_mistake_is_found_explained_and_drawn(
     assert "p11 -> a1: accept 1.11 b'11'" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_mistake_is_gone_when_the_command_is_done() -> None:
     assert main.run(["explore", "synod", "--mistake", "quorums-that-do-not-meet"]) == 1
     assert main.run(SMALL) == 0

@@ -30,6 +30,7 @@ def x() -> Experiment:
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("given", "page"), [("", "report.html"), ("a.raycons", "a-report.html")])
 def test_a_folder_or_a_file_is_drawn(x: Experiment, given: str, page: str, tmp_path: Path) -> None:
     x.save(tmp_path / "a.raycons")

@@ -37,6 +37,7 @@ def test_the_pickles_of_the_release_load_with_their_values() -> None:
     assert not problems, "\n".join(problems)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in RELEASED if name.startswith("call ")])
 def test_tasks_and_actors_accept_the_arguments_of_the_release(name: str) -> None:
     function, count = pickle.loads(RELEASED[name][0])

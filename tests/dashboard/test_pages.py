@@ -58,6 +58,7 @@ def test_a_page_is_a_function_of_its_json(view: str) -> None:
     assert Parsed(view, loaded).text == Parsed(view, shown).text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("view", VIEWS)
 def test_links_are_relative_and_nothing_is_inline(view: str) -> None:
     for tag, attributes in Parsed(view, page(full()[view])).tags:
@@ -91,6 +92,7 @@ def test_a_button_names_its_subject_exactly() -> None:
     assert {Query.parse(each.partition("?")[2])["name"] for each in shown.actions()} == {name}
 
 
+@pytest.mark.slow
 def test_each_button_has_its_action_and_a_read_only_page_has_none() -> None:
     buttons = {
         each.partition("?")[0]

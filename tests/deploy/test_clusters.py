@@ -23,6 +23,7 @@ def text(request: pytest.FixtureRequest) -> str:
     return (ROOT / request.param).read_text()
 
 
+@pytest.mark.slow
 def test_ray_accepts_the_file_and_keeps_two_workers_for_replicas(text: str) -> None:
     prepared: dict[str, Any] = prepare_config(yaml.safe_load(text))
     validate_config(prepared)

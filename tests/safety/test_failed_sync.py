@@ -118,6 +118,7 @@ def test_a_member_whose_disk_fails_ends_without_acknowledging(
     assert "no space left" in ended.stderr
 
 
+@pytest.mark.slow
 def test_a_member_that_is_out_of_room_says_so_and_comes_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

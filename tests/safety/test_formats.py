@@ -286,6 +286,7 @@ def test_frames_carry_version_kind_group_and_incarnation(
     run_async(story)
 
 
+@pytest.mark.slow
 def test_entries_carry_kind_machine_and_version(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:

@@ -336,6 +336,7 @@ def test_the_age_of_a_peer_is_on_disk_though_nothing_else_is_written(tmp_path: P
     run_async(story)
 
 
+@pytest.mark.slow
 def test_one_process_at_a_time_holds_a_store(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -349,6 +350,7 @@ def test_one_process_at_a_time_holds_a_store(tmp_path: Path) -> None:
     run_async(story)
 
 
+@pytest.mark.slow
 def test_a_store_of_another_cluster_of_that_name_is_not_opened(tmp_path: Path) -> None:
     async def story() -> None:
         directory.create(tmp_path, cluster_name=CLUSTER, cluster_id="another", replica=1)

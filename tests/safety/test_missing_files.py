@@ -97,6 +97,7 @@ def test_other_errors_of_a_check_stop_nothing(
     run_async(story)
 
 
+@pytest.mark.slow
 def test_a_task_that_dies_is_in_the_status_and_the_log(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -12,6 +12,7 @@ from raycons.runtime.store import directory, filesystem
 from .local_cluster import local_cluster, run_async
 
 
+@pytest.mark.slow
 def test_an_override_in_the_environment_reaches_all_of_a_member(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -93,6 +93,7 @@ def test_a_cluster_outlives_a_power_loss_right_after_its_first_write(
     run_async(after)
 
 
+@pytest.mark.slow
 def test_a_member_writes_lost_settings_again(tmp_path: Path) -> None:
     settings = encode_settings(ClusterSettings(replicas=1))
 
@@ -158,6 +159,7 @@ def test_quorums_that_name_replaced_members_are_as_asked_for(shape: Shape, known
     assert (rebuilt.quorums == shape) is known
 
 
+@pytest.mark.slow
 def test_a_store_that_is_held_says_so_and_the_others_speak(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:

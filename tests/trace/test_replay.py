@@ -12,6 +12,7 @@ from raycons.selftest.simulation.campaign import DEFAULT_SECONDS
 from raycons.selftest.simulation.replay import SHOWN_S, trace_end_of_seed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", ["vote-not-persisted", "slot-acknowledged-before-fsync", "read-of-one-acceptor"]
 )

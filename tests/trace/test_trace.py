@@ -135,6 +135,7 @@ def test_a_paused_leader_is_the_leader_until_it_is_replaced() -> None:
     assert f"1.010 s  {trace.elections[0].leader}: crashed" in str(trace)
 
 
+@pytest.mark.slow
 def test_a_step_undoes_only_the_fault_that_it_names() -> None:
     def members(script: Any, kind: Kind) -> list[str]:
         return [event.actor for event in simulate(script, replicas=5).events if event.kind is kind]

@@ -167,6 +167,7 @@ QUESTIONS: dict[str, Callable[[Cluster], Any]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ask", QUESTIONS.values(), ids=QUESTIONS)
 def test_questions_about_locks_and_queues_end_though_no_member_answers(
     ask: Callable[[Cluster], Any], monkeypatch: pytest.MonkeyPatch

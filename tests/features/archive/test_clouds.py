@@ -210,6 +210,7 @@ def test_offered_keys_are_used_only_while_the_own_are_refused(
     asyncio.run(bucket.put("key", b""))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("own", ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"])
 def test_the_keys_of_one_server_are_never_sent_to_another(
     server: MockServer, variables: Set, own: str

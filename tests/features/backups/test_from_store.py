@@ -277,6 +277,7 @@ def refused(folder: Path, file: Path, error: type[Exception], name: str | None =
     return str(raised.value)
 
 
+@pytest.mark.slow
 def test_a_store_in_use_is_refused(folder: Path, file: Path) -> None:
     with closing(directory.open(folder.parents[1], "prod", 3)):
         assert "raycons down" in refused(folder, file, StoreLocked)

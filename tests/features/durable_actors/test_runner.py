@@ -116,6 +116,7 @@ def test_a_restarted_actor_keeps_the_order_of_calls_that_take_long_to_arrive(
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_restarted_actor_waits_for_the_calls_between_others() -> None:
     running = ActorRunner("log")
     running.start(opened_again)

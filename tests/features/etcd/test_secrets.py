@@ -89,6 +89,7 @@ def test_watches_give_the_changes_without_their_values(
         ] * 2
 
 
+@pytest.mark.slow
 def test_an_election_does_not_give_a_value_as_that_of_its_leader(
     shared: GatewayCluster, etcd: EtcdClient
 ) -> None:

@@ -110,6 +110,7 @@ def test_the_keys_of_raycons_itself_are_read_but_not_changed(
     assert [each.key for each in etcd.get(b"\0", range_end=b"\0").kvs] == [b"raycons/once/00000"]
 
 
+@pytest.mark.slow
 def test_requests_above_the_limits_are_refused_with_the_texts_of_etcd(etcd: EtcdClient) -> None:
     with refused(StatusCode.INVALID_ARGUMENT, "etcdserver: request is too large"):
         etcd.put(b"large", bytes(1_100_000))

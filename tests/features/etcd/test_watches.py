@@ -54,6 +54,7 @@ def test_a_watch_for_a_future_revision_waits_for_it(etcd: EtcdClient) -> None:
     assert revisions(events_up_to(stream, written[-1])) == [start, start + 1]
 
 
+@pytest.mark.slow
 def test_ids_are_chosen_refused_and_cancelled_as_in_etcd(etcd: EtcdClient) -> None:
     stream = etcd.watches()
     ids = [stream.ask(create(b"ids", watch_id=id)).watch_id for id in (0, 1, 0)]

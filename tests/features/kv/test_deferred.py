@@ -95,6 +95,7 @@ def test_a_deletion_does_not_wait_for_its_number_for_ever(
     asyncio.run(use())
 
 
+@pytest.mark.slow
 def test_a_deletion_asks_for_its_number_until_its_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     class Silent(WorkingCluster):
         ignored = 0

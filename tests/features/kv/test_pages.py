@@ -3,6 +3,7 @@
 import pickle
 
 import msgspec
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -30,6 +31,7 @@ def answer(asked: KeyValueMachine, query: Range) -> RangeDone:
     return done
 
 
+@pytest.mark.slow
 @given(limit=st.integers(0, 14), work=st.integers(1, 60), descending=st.booleans())
 def test_the_first_entries_and_the_count_of_the_others(
     limit: int, work: int, descending: bool

@@ -40,6 +40,7 @@ async def test_attempts_count_for_a_minute_unless_they_are_the_last(office: Offi
     assert (await queue.stats()).retries == 0
 
 
+@pytest.mark.slow
 @in_an_office
 async def test_a_group_of_failed_items_is_listed_retried_and_discarded(office: Office) -> None:
     queue = office.queue(attempts=1)

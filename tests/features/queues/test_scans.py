@@ -80,6 +80,7 @@ async def counted(scan: str, queue: AsyncQueue[int], group: Any) -> int:
             return await queue.retry()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scan", ["items", "failed", "error_groups", "retry", "group"])
 @in_an_office
 async def test_a_scan_ends_while_new_items_arrive_and_fail(office: Office, scan: str) -> None:

@@ -273,6 +273,7 @@ def test_each_row_of_a_tensor_is_stored_without_the_others(program: Program) -> 
     assert ticket.result() == "a copy"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"concurrency": 2}, {"batch_size": 4}])
 def test_at_most_cancels_coroutines_that_hang(program: Program, options: dict[str, int]) -> None:
     queue, calls = program.queue(attempts=1, at_most=0.05), []

@@ -111,6 +111,7 @@ def test_a_handle_that_closes_gives_its_pool_back_and_ends_calls(members: fakes.
         assert second.limiter("llm", 1000, per=HOUR).take(900, blocking=False)
 
 
+@pytest.mark.slow
 def test_an_interrupt_at_any_point_holds_up_no_other_call(cluster: Cluster) -> None:
     for at in itertools.count():
         limiter = cluster.limiter(f"llm {at}", 10, per=HOUR)

@@ -43,6 +43,7 @@ def test_processes_that_want_more_get_nearly_the_whole_limit(
     assert min(calls[process] for process in processes) >= 0.5 * max(calls.values())
 
 
+@pytest.mark.slow
 def test_a_busy_rate_limit_needs_few_entries() -> None:
     world = World()
     for _ in range(10):

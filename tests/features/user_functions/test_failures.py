@@ -72,6 +72,7 @@ async def fails_in_groups(how: str) -> str:
     return "done"
 
 
+@pytest.mark.slow
 def test_errors_count_inside_task_groups(way: str) -> None:
     inputs = ["gives up", "is limited", "is broken"]
     hopeless, limited, broken = WORKERS[way](fails_in_groups, inputs, attempts=2)

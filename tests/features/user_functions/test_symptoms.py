@@ -159,6 +159,7 @@ def test_a_timeout_while_connecting_has_no_effect(
     assert symptom(get, api, 30) is Symptom.UNAVAILABLE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("get", [with_aiohttp, with_httpx, with_openai])
 def test_a_reset_during_the_tls_handshake_has_no_effect(get: Callable[[str, float], None]) -> None:
     def reset() -> None:

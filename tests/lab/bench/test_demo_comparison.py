@@ -131,6 +131,7 @@ def test_a_new_leader_between_two_slices_is_recorded(host: Host, tmp_path: Path)
     assert [one.leader_changed for one in first.rounds] == [True, False, False]
 
 
+@pytest.mark.slow
 def test_each_load_is_probed_once_and_the_largest_in_each_round(host: Host, tmp_path: Path) -> None:
     compare(tmp_path)
     probed = [load.clients for load in host.measured if load.warm_up_s == PROBED_WARM_UP_S]

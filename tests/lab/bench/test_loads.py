@@ -54,6 +54,7 @@ def test_separate_roles_appear_in_the_report_and_in_its_file_name(tmp_path: Path
     assert case.durable == "synced to the disks of 3 of 5 acceptors"
 
 
+@pytest.mark.slow
 def test_a_scan_is_one_question_for_the_records_that_were_drawn(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

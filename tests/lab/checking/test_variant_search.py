@@ -110,6 +110,7 @@ def test_a_pass_says_what_was_exercised() -> None:
     assert "calls of pick_value" in repr(idle).partition("Never exercised")[2]
 
 
+@pytest.mark.slow
 def test_a_cluster_that_never_recovers_is_reported() -> None:
     result = check(catalog.votes(lambda _, own: own.index <= 1), seeds=1, replicas=3)
     assert (result.unrecovered, result.exercised["elections"]) == ([0], 0)

@@ -53,6 +53,7 @@ def test_concurrent_reads_take_one_round_trip(replicas: int, rtt_ms: int) -> Non
         assert latencies_ms(x, 10 * rtt_ms).max() <= one_round_trip(rtt_ms)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", ["m1", "m2", "m3"])
 @pytest.mark.parametrize("read_share", [0, 1])
 def test_the_nearest_quorum_may_be_lost(lost: str, read_share: int) -> None:

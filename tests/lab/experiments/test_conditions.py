@@ -38,6 +38,7 @@ def measure(x: Experiment, seconds: float = 0.6) -> pd.DataFrame:
     return x.operations().query(f"start_s > {start_s}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "table",
     [
@@ -132,6 +133,7 @@ def test_bad_arguments_are_explained(options: dict[str, Any], message: str) -> N
         Experiment(**options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("protocol", "expected_ms"), [("raft", [20, 40, 80]), ("caspaxos", [20, 20, 60])]
 )
@@ -172,6 +174,7 @@ def test_reads_of_shared_keys_reveal_a_lost_write() -> None:
     assert "no reads" in Experiment(keys=1, read_share=0).check().explanation
 
 
+@pytest.mark.slow
 def test_a_shared_connection_batches() -> None:
     def messages_per_write(connections: int) -> float:
         x = Experiment(rtt_ms=20, clients=16, connections=connections)
@@ -183,6 +186,7 @@ def test_a_shared_connection_batches() -> None:
     assert messages_per_write(1) < messages_per_write(16) / 2
 
 
+@pytest.mark.slow
 def test_jitter_and_loss_spare_the_clients() -> None:
     x = Experiment(replicas=2, rtt_ms=10, jitter_ms=5, sync_ms=0, clients=["m2"])
     x.transfer("m1")

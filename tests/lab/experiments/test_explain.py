@@ -320,6 +320,7 @@ def test_explaining_does_not_end_the_recording() -> None:
         assert not x.breakdown().unknown_ms.any()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", [-1, 10**6, 0.5, "0", None, True])
 def test_an_unknown_operation_is_refused(operation: Any) -> None:
     with pytest.raises(raycons.BadArgument, match=r"an index of operations\(\), from 0 to"):
@@ -353,6 +354,7 @@ def totals(x: Experiment, recording: Recording) -> list[dict[str, float]]:
     return found
 
 
+@pytest.mark.slow
 def test_wrong_clocks_move_no_time_to_other_causes() -> None:
     x = run("raft", str, sync_ms=5, rtt_ms=2, clients=2, read_share=0.3)
     recording = x._backend.recording()

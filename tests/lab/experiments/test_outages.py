@@ -96,6 +96,7 @@ def test_each_outage_has_the_steps_since_the_last_one() -> None:
     assert x.outages().steps.tolist() == [(first,), tuple(later)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("warm_s", [1e-6, 0.2])
 def test_one_outage_does_not_make_the_next_look_usual(warm_s: float) -> None:
     x = Experiment(rtt_ms=20, clients=8)
@@ -111,6 +112,7 @@ def test_one_outage_does_not_make_the_next_look_usual(warm_s: float) -> None:
     assert x.summary()["failed"] == 8
 
 
+@pytest.mark.slow
 def test_a_stuck_minority_has_failed_operations_but_is_no_outage() -> None:
     x = Experiment(rtt_ms=20, clients=["m1", "m2", "m3"], read_share=0.8)
     x.run(0.5)
@@ -157,6 +159,7 @@ def test_a_stranded_location_has_an_outage_of_its_own(sync_ms: float) -> None:
     assert outage.duration_ms == pytest.approx(2000, abs=50)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 def test_a_hung_disk_is_the_cause_of_its_election(protocol: str) -> None:
     x = Experiment(protocol, rtt_ms=30)
@@ -181,6 +184,7 @@ def test_repeated_outages_are_no_steady_latency() -> None:
     assert x.outages().duration_ms.sum() > 6000
 
 
+@pytest.mark.slow
 def test_an_old_slow_disk_is_not_blamed_for_a_later_fault() -> None:
     with Experiment(rtt_ms=20, pre_vote=False) as x:
         x.slow_disk(x.leader, ms=1)

@@ -38,6 +38,7 @@ def test_a_backlog_is_listed() -> None:
     assert x.outages().empty
 
 
+@pytest.mark.slow
 def test_operations_in_flight_are_counted_but_are_no_backlog() -> None:
     x = Experiment(rtt_ms=50, rate=200, read_share=0)
     x.run(0.5)

@@ -37,6 +37,7 @@ def test_the_handover_needs_the_links_of_the_removed_leader(
     assert longest_write_ms("raft", seed=0) > TIMEOUT_MS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos", "caspaxos"])
 @pytest.mark.parametrize("leads", [True, False])
 def test_a_removed_member_that_keeps_running_loses_its_links(protocol: str, leads: bool) -> None:

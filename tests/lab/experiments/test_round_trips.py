@@ -77,6 +77,7 @@ def test_the_targets_hold_without_slack_at_50_ms(cluster: dict[str, Any]) -> Non
     assert not missed(cluster, rtt_ms=50, timeout=10, slack_ms=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("proxies", "delays"), [(2, 5), (0, 4)])
 def test_the_message_delays_of_a_write_with_separate_roles(proxies: int, delays: int) -> None:
     with Experiment("multipaxos", roles=Roles(proxies=proxies), rtt_ms=20, clients=2) as x:
@@ -95,6 +96,7 @@ def test_the_targets_hold_at_any_distance(
     assert not missed(cluster, rtt_ms, timeout, SLACK_MS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 def test_followers_that_are_only_far_from_each_other_have_one_candidate(protocol: str) -> None:
     for seed in range(6):

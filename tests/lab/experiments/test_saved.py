@@ -91,6 +91,7 @@ def test_a_ray_task_returns_its_experiment() -> None:
     assert_same(ray.get(ray.remote(run).remote(7), timeout=120), run(7))
 
 
+@pytest.mark.slow
 def test_a_removed_member_is_drawn_as_such_although_clocks_differ(tmp_path: Path) -> None:
     """A member's events wait for a message that it seems to receive before it was sent."""
     x = Experiment("raft", replicas=4)
@@ -102,6 +103,7 @@ def test_a_removed_member_is_drawn_as_such_although_clocks_differ(tmp_path: Path
     assert load(file)._repr_html_() == x._repr_html_()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_job", [True, False])
 def test_saving_in_a_deleted_working_directory_names_the_cause(
     in_job: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

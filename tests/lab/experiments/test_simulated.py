@@ -27,11 +27,13 @@ def failover(protocol: Any = "raft", seed: int = 0, look: bool = False) -> Exper
     return x
 
 
+@pytest.mark.slow
 def test_the_seed_alone_determines_a_run() -> None:
     assert failover().operations().equals(failover(look=True).operations())
     assert not failover().operations().equals(failover(seed=1).operations())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rules", [Raft, MultiPaxos])
 def test_the_documented_rules_are_the_shipped_ones(rules: Any) -> None:
     assert failover(rules).trace().events == failover(rules.protocol).trace().events
@@ -64,6 +66,7 @@ def test_both_quorums_of_a_variant_take_effect(variant: Any) -> None:
     x.wait_for("election")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("pre_vote", [True, False])
 def test_a_split_vote_needs_no_lucky_seed(seed: int, pre_vote: bool) -> None:
@@ -112,6 +115,7 @@ def test_if_only_a_stale_member_reaches_a_majority(protocol: str, recovers: bool
     assert x.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "message"),
     [

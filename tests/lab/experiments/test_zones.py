@@ -31,6 +31,7 @@ def test_it_agrees_with_the_search() -> None:
     assert min(answers.values()) > 100
 
 
+@pytest.mark.slow
 def test_many_clients_on_one_key_are_decided() -> None:
     x = Experiment(rtt_ms=50, clients=48, keys=1)
     x.kill(x.leader)

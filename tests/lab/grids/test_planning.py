@@ -138,6 +138,7 @@ def test_a_sweep_has_the_protocol_arguments_of_an_experiment() -> None:
     assert experiment == (AXES.keys() - measuring - load) | {"backend", "hosts", "locations"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -220,6 +221,7 @@ def test_clients_share_one_connection_unless_they_get_more() -> None:
     assert [one.connections for one in cases(clients=[2, 9], connections=[4, None])] == [2, 2, 4, 9]
 
 
+@pytest.mark.slow
 def test_a_file_has_the_arguments_and_defaults_of_sweep(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -131,6 +131,7 @@ def test_members_and_reused_workers_on_ray_get_the_modules(tmp_path: Path) -> No
     assert x.operations().latency_ms.min() > 99
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", AT_THE_TOP)
 def test_each_folder_of_a_grid_has_its_own_modules(way: str, tmp_path: Path) -> None:
     def digests(slow_s: float) -> list[Any]:

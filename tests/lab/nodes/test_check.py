@@ -96,6 +96,7 @@ def test_more_keys_reveal_a_server_that_ignores_them():
     assert not check(OneKey, seeds=6, keys=2)
 
 
+@pytest.mark.slow
 def test_an_assertion_sees_reordered_messages():
     class Ordered(Server):
         last = 0
@@ -114,6 +115,7 @@ def test_an_assertion_sees_reordered_messages():
     assert_program_fails(found, Ordered)
 
 
+@pytest.mark.slow
 def test_an_exception_comes_with_its_seed_and_steps():
     class Careless(Server):
         def on_request(self, request):
@@ -131,6 +133,7 @@ def test_a_failed_start_needs_no_steps():
     assert "self.term += 1\n\nNo steps" in str(shortest(Broken))
 
 
+@pytest.mark.slow
 def test_a_counterexample_keeps_the_times_that_matter():
     class Expires(Server):
         def on_request(self, request):
@@ -312,6 +315,7 @@ def test_rarer_bugs_are_found(bug):
     assert any(run.violation for run in runs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_buggy", [True, False])
 def test_a_stale_acknowledgment_is_a_real_bug(is_buggy):
     x = Scenario(buggy("stale ack counts") if is_buggy else example("Raft"), replicas=5)

@@ -120,6 +120,7 @@ def test_a_raft_that_waits_for_all_members_tolerates_nothing():
     assert found.program.count("kill") == 2
 
 
+@pytest.mark.slow
 def test_the_decision_of_a_dead_member_is_no_progress():
     class TellsNobody(Node):
         def on_start(self):

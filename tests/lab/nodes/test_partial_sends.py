@@ -45,6 +45,7 @@ class WaitsForAll(Node):
 OPTIONS = {"seeds": 60, "eventually": lambda nodes: len({n.got for n in nodes.values()}) == 1}
 
 
+@pytest.mark.slow
 def test_best_effort_broadcast_is_not_reliable():
     found = shortest(BestEffort, faults=PARTIAL, **OPTIONS)
     assert [step.action for step in found._steps] == ["kill", "lose"]

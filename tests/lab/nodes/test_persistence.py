@@ -86,6 +86,7 @@ class TestIdioms:
                 assert is_safe(x.check()) and len(x.check().remarks) == 1, idiom
                 assert "self.f missed a change" in str(x.check()), idiom
 
+    @pytest.mark.slow
     def test_a_bypass_is_found_at_a_crash_and_at_the_end(self, start):
         for idiom in idioms.BYPASSES:
             assert is_safe(start(idiom).check()), idiom

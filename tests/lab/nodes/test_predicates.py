@@ -36,6 +36,7 @@ def test_always_shrinks_and_names_the_function_that_failed():
         exec(found.program, {"Ticks": Ticks, "stays_low": stays_low})
 
 
+@pytest.mark.slow
 def test_always_covers_the_start_and_sees_current_clocks():
     assert not shortest(Ticks, seeds=1, always=lambda nodes: False)._steps
     assert check(Ticks, seeds=3, always=lambda nodes: len({n.now for n in nodes.values()}) == 1)
@@ -66,6 +67,7 @@ def test_eventually_must_become_true_and_stay_true(predicate, outcome):
     assert outcome in str(x.check())
 
 
+@pytest.mark.slow
 def test_no_later_write_hides_that_replicas_diverged():
     class Copies(Node):
         operations = ("put",)

@@ -77,6 +77,7 @@ def test_leaders_may_take_turns(protocol):
     assert NodeSearch(protocol, {}).run_healthy(0).remarks == {}
 
 
+@pytest.mark.slow
 def test_a_violation_in_the_healthy_run_counts():
     class Ages(Server):
         count = 0
@@ -113,6 +114,7 @@ def few_timer_calls(monkeypatch):
     monkeypatch.setattr(progress, "MAX_TIMER_CALLS", 100)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("few_timer_calls")
 @pytest.mark.parametrize(
     ("protocol", "eventually"), [(Polls, lambda nodes: nodes["m1"].now > 8), (ServesLate, None)]

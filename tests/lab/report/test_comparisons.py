@@ -142,6 +142,7 @@ def test_the_leader_is_named_if_its_place_matters(tmp_path: Path) -> None:
     assert [row["leader"] for row in round_rows(read(tmp_path / "moving").results)] == [1, 3, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("error::UserWarning")  # `load` warns of a file that it skips
 def test_a_folder_of_0_6_0_is_reported_with_its_method(tmp_path: Path) -> None:
     old = load(shutil.copytree(OLD_SWEEP, tmp_path / "old"))

@@ -25,6 +25,7 @@ def lines(folder: Path) -> list[str]:
     return [line for card in cards for line in (card.name, *map(" ".join, card.figures))]
 
 
+@pytest.mark.slow
 def test_a_report_opens_with_one_headline_and_two_pictures(tmp_path: Path) -> None:
     grid = {"protocol": ["raft", "caspaxos"], "rate": "auto", "fault": [None, "kill"]}
     hardware = Hardware(processor="Graviton", memory_bytes=1 << 30, disk="xfs", sync_ms=1)

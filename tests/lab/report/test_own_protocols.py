@@ -113,6 +113,7 @@ def test_a_protocol_without_any_numbers_keeps_its_card_and_its_row(tmp_path: Pat
     assert "| Chain | no such operation |" in summary
 
 
+@pytest.mark.slow
 def test_a_protocol_that_no_longer_recovers_is_a_regression(tmp_path: Path) -> None:
     before, after = (with_chain(tmp_path / name, rounds=3) for name in ("before", "after"))
     report = load(get_stuck(after)).report(against=before)

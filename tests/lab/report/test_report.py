@@ -135,6 +135,7 @@ def test_one_round_is_not_described_as_several(tmp_path: Path, full: Path) -> No
         assert "measured once" in once
 
 
+@pytest.mark.slow
 def test_figures_of_a_slow_disk_are_marked(full: Path) -> None:
     reading = read(full)
     assert reading.suite is not None

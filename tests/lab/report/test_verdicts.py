@@ -104,6 +104,7 @@ def test_more_messages_are_a_change_but_no_regression(tmp_path: Path) -> None:
     assert not report.regressions()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fate", ["failed", "interrupted", "never began"])
 def test_a_case_that_is_no_longer_measured_fails(fate: str, tmp_path: Path) -> None:
     before, after = run(tmp_path / "before", 1), run(tmp_path / "after", 1)

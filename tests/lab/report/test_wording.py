@@ -61,6 +61,7 @@ def test_several_matrices_are_numbered(tmp_path: Path) -> None:
     assert "times in ms, table 2" in summary and "| Raft, added rtt table 2 |" in summary
 
 
+@pytest.mark.slow
 def test_the_setup_is_stated_once_and_in_each_download(tmp_path: Path) -> None:
     folder = measured(tmp_path / "run", replicas=[3, 5], fault=[None, "kill"])
     for text in readable(folder):

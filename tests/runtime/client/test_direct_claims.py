@@ -149,6 +149,7 @@ def test_a_worker_needs_one_commit_for_an_item(stage: ClaimStage) -> None:
     assert [each.result() for each in tickets[4:]] == [b"44", b"55", b"66", b"77"]
 
 
+@pytest.mark.slow
 def test_a_lock_and_an_item_cost_their_thread_few_functions(stage: ClaimStage) -> None:
     def functions(call: Callable[[ClaimStage], object]) -> int:
         with counted_calls() as calls:
@@ -226,6 +227,7 @@ def test_the_end_of_the_lease_is_reported(stage: ClaimStage) -> None:
     assert (stage.held(), stage.queue.items()) == (0, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch_size", [None, 2])
 def test_a_worker_does_not_repeat_what_it_has_finished_after_its_lease(
     stage: ClaimStage, batch_size: int | None
@@ -283,6 +285,7 @@ def test_lost_answers_change_nothing(stage: ClaimStage) -> None:
     assert (stage.held(), stage.shell._core.session.open) == (0, {})
 
 
+@pytest.mark.slow
 def test_each_item_is_done_once_while_leaders_change_and_end(stage: ClaimStage) -> None:
     def function(value: bytes) -> None:
         seen.append(int(value))
@@ -304,6 +307,7 @@ def test_each_item_is_done_once_while_leaders_change_and_end(stage: ClaimStage) 
     assert (done, seen) == (120, [*range(120)])
 
 
+@pytest.mark.slow
 def test_threads_share_a_semaphore(stage: ClaimStage) -> None:
     semaphore, inside = stage.lock(capacity=2), []
 

@@ -123,6 +123,7 @@ def transcript(seed: int) -> list[Any]:
     return [*seen, *map(repr, driver.results.items())]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_it_changes_no_message_and_no_outcome(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     answered, answers = FastPath.answered, []

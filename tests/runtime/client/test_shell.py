@@ -269,6 +269,7 @@ async def test_each_operation_keeps_its_own_timeout(kv: AsyncKv[bytes], cluster:
     assert await asyncio.gather(*patient, unnamed) == [2, 3, 4, 6]
 
 
+@pytest.mark.slow
 def test_close_fails_thousands_of_waiting_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "raycons.runtime.client.requests.outbox.MAX_LATE_FRAMES", 3000

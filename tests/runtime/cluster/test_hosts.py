@@ -138,6 +138,7 @@ def test_the_clone_that_holds_stores_keeps_the_id() -> None:
     assert hosts.cloned_hosts([report("1", "x", "a", occupied=True), last]) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["read-only", "full"])
 def test_a_host_that_cannot_write_gets_no_replica_but_reports_its_stores(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str

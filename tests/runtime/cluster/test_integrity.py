@@ -126,6 +126,7 @@ def test_an_index_is_found_whether_writes_are_absent_steady_or_end(writes: dict[
     assert report.ok and not report.advice
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("odd", "store", "reason"),
     [
@@ -143,6 +144,7 @@ def test_a_member_that_cannot_be_compared_is_no_finding(
     assert report.ok
 
 
+@pytest.mark.slow
 def test_a_single_state_agrees_with_nothing() -> None:
     report = check(Member(), Member(applied=1, reaches_quorum=False), Member(state="gone"))
     assert (report.ok, report.index, report.members[0].comparison) == (True, None, "not compared")
@@ -156,6 +158,7 @@ def test_a_disagreement_blames_no_side_and_replaces_nobody() -> None:
     assert not steps(report)
 
 
+@pytest.mark.slow
 def test_entries_that_only_one_member_has_applied_are_a_disagreement_in_an_idle_cluster() -> None:
     report = check(Member(applied=12), Member(applied=12), Member(applied=30))
     assert (report.ok, report.disagreement) == (False, ((1, 2), (3,)))
@@ -178,6 +181,7 @@ def test_a_rejection_between_caspaxos_members_is_never_settled() -> None:
     assert not report.ok and "--from-store" not in str(report.advice)
 
 
+@pytest.mark.slow
 def test_a_rejection_is_no_finding_if_the_states_agree_or_its_store_has_left() -> None:
     assert check(Member(rejects=(2,)), Member(), Member()).ok
     assert check(Member(applied=40, reaches_quorum=False, rejects=(9,)), Member(), Member()).ok

@@ -71,6 +71,7 @@ def test_a_start_without_settings_takes_what_there_is(stopped: Path) -> None:
     assert settings.path == str(stopped)
 
 
+@pytest.mark.slow
 def test_the_default_window_of_an_earlier_release_grows_but_a_chosen_one_does_not(
     stopped: Path,
 ) -> None:

@@ -266,6 +266,7 @@ def test_a_restart_with_a_full_window_in_flight_costs_one_more_snapshot() -> Non
     assert world.nodes[world.leader()].engine.status(world.now)["snapshots_sent"] == 2
 
 
+@pytest.mark.slow
 def test_a_follower_does_not_collect_the_log_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (applier, engine_module):
         monkeypatch.setattr(module, "BACKLOG_BYTES", MIB)

@@ -137,6 +137,7 @@ def test_full_frames_of_appends_keep_their_order(value_bytes: int) -> None:
     assert found.pairs[0].value[value_bytes:] == b"".join(lines)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("shipped_limits")
 def test_a_full_frame_of_deletes_is_applied_before_later_puts() -> None:
     group, keys = Group(), [b"%03d" % number for number in range(FRAME)]

@@ -35,6 +35,7 @@ def warnings(group: SimulatedBackend) -> str:
     return "".join(each.engine.status(each.now)["timeout_warning"] for each in members)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rtt_ms", [100, 900])  # the second elects no leader
 def test_a_short_election_timeout_is_reported(
     protocol: str, rtt_ms: int, monkeypatch: pytest.MonkeyPatch
@@ -47,6 +48,7 @@ def test_a_short_election_timeout_is_reported(
     assert 1 <= logged.count("election-timeout-too-short") <= len(group.members)
 
 
+@pytest.mark.slow
 def test_a_paused_follower_is_not_mistaken_for_a_distant_one(protocol: str) -> None:
     group = start(protocol, 40)
     follower = leader(group).id % 3 + 1

@@ -140,6 +140,7 @@ def test_a_follower_does_not_wait_for_a_disk_that_stalls() -> None:
     assert follower.machine.count == 20
 
 
+@pytest.mark.slow
 def test_a_backlog_of_entries_is_applied_in_slices() -> None:
     world, leader = elected()
     follower = world.nodes[next(id for id in world.nodes if id != leader)]

@@ -110,6 +110,7 @@ def test_large_registers_take_turns_and_small_ones_pass_them() -> None:
     assert [(type(each), each.deleted) for each in done] == [(DeleteDone, 1)] * len(KEYS)
 
 
+@pytest.mark.slow
 def test_only_the_values_that_fit_into_an_answer_are_fetched() -> None:
     group = filled(1_000_000)
     group.members[1].open(group.now)  # it has to look up the sizes
@@ -183,6 +184,7 @@ def test_a_slow_transfer_is_not_repeated(operation: type) -> None:
     assert turn(group, 1) == []
 
 
+@pytest.mark.slow
 def test_an_acceptor_that_fell_behind_handles_one_batch_per_sync() -> None:
     group = filled(MIB)
     group.do(1, Put(b"small", b""), number=2)
@@ -300,6 +302,7 @@ def test_the_window_shrinks_while_round_trips_are_long() -> None:
     assert [started(0.1) for _ in range(10)][-1] == 4
 
 
+@pytest.mark.slow
 def test_rivals_for_the_same_keys_take_them_in_different_orders() -> None:
     group = filled(MIB // 2)
     rival = Prepare(KEYS[0], Ballot(1000, 3, 0), 0, 1)

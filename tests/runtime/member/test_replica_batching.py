@@ -194,6 +194,7 @@ def test_one_client_or_a_light_load_never_waits(load: float, clients: int) -> No
     assert after_a_burst(load, clients).turn(1)
 
 
+@pytest.mark.slow
 def test_a_deletion_ends_the_wait_and_has_its_own_entry() -> None:
     group = after_a_burst()
     assert not group.turn(1, 2)

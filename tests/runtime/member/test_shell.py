@@ -390,6 +390,7 @@ def test_events_of_one_turn_end_together() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_an_acknowledgement_that_commits_nothing_and_makes_no_room_ends_no_turn() -> None:
     async def run() -> None:
         rig = Rig(voters=3)
@@ -503,6 +504,7 @@ def test_unreachable_peers_are_those_that_were_never_or_not_lately_connected() -
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_what_breaks_the_engine_ends_the_replica_once() -> None:
     async def run() -> None:
         rig = Rig(voters=1)

@@ -27,6 +27,8 @@ from raycons.runtime.state_machines.kv.objects import (
 
 from .group import Group, call_of, decode, encode
 
+pytestmark = pytest.mark.slow
+
 drawn = 0
 
 

@@ -30,6 +30,8 @@ from raycons.runtime.state_machines.kv.objects import WRITES, AwaitCondition, Qu
 
 from .group import Group, call_of, encode
 
+pytestmark = pytest.mark.slow
+
 DATE_S = 1_800_000_000  # 2027-01-15, 08:00 UTC
 REAL_TIME, REAL_URANDOM = time.time, os.urandom
 
@@ -293,7 +295,6 @@ class Shop:
 """
 
 
-@pytest.mark.slow
 def test_an_upgrade_keeps_counters_in_closures_but_no_caches() -> None:
     def load(*parts: Any) -> Any:
         exec(COUNTERS.format(*parts), names := {"__name__": "program"})

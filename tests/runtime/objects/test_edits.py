@@ -169,6 +169,7 @@ def test_nothing_else_is_an_edit(
             assert group.edits(main.Shop) == [], new
 
 
+@pytest.mark.slow
 def test_a_script_may_run_as_a_module(load: Load) -> None:
     with load("script") as main:
         group = RemoteGroup(main.Shop)
@@ -194,6 +195,7 @@ def test_a_cell_that_runs_again_counts_only_if_it_was_edited(load: Load) -> None
         assert run("Shop.RATE = 1") == ["Shop.RATE was changed"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cell", "expected"),
     [
@@ -219,6 +221,7 @@ def test_a_program_may_edit_a_constant_between_two_starts(indent: str, load: Loa
         assert main.found == ["main.<locals>." * len(indent) + "FEE was changed"]
 
 
+@pytest.mark.slow
 def test_a_file_that_was_edited_after_its_import_is_no_evidence(load: Load) -> None:
     edited = SOURCE.replace("amount - 7", "amount + 7").replace("RATE = 9", "RATE = 1")
     with load("script") as main:
@@ -230,6 +233,7 @@ def test_a_file_that_was_edited_after_its_import_is_no_evidence(load: Load) -> N
         assert after.edits(main.Shop) == ["helper was changed"]
 
 
+@pytest.mark.slow
 def test_a_copy_that_ray_has_sent_is_no_edit(load: Load) -> None:
     def in_worker(shop: type, function: Callable[[type], Any]) -> Any:
         data = ray.cloudpickle.dumps(shop)

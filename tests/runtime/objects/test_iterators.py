@@ -43,6 +43,7 @@ class Shop:
         type(self).orders = itertools.cycle([1])  # type: ignore[assignment]
 
 
+@pytest.mark.slow
 def test_counters_continue_after_a_restart_and_an_upgrade() -> None:
     group = Group(Shop)
     assert group.call("order") == (1, 10, 0.5, 0)

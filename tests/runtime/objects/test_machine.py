@@ -36,6 +36,8 @@ from tests.runtime.state_machines.dict_state import DictState
 
 from .group import Group, call_of, decode, encode
 
+pytestmark = pytest.mark.slow
+
 
 class Overdrawn(Exception):
     def __init__(self, who: str, missing: int) -> None:

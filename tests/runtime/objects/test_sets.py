@@ -121,6 +121,7 @@ class Pool:
         ]
 
 
+@pytest.mark.slow
 def test_sets_of_objects_have_one_order_wherever_they_come_from() -> None:
     group = Group(Pool, members=3)
     group.call("keep", {Task(n) for n in range(20)})

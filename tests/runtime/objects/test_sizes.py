@@ -22,6 +22,8 @@ from tests.util.test_nesting import nested, on_stack
 
 from .group import Group, call_of, encode
 
+pytestmark = pytest.mark.slow
+
 
 class Store:
     def __init__(self) -> None:

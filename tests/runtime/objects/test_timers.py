@@ -26,6 +26,8 @@ from raycons.runtime.state_machines.kv.queues.messages import FireTimers
 from .group import Group
 from .scheduler import Scheduler
 
+pytestmark = pytest.mark.slow
+
 
 class Alarms:
     def __init__(self) -> None:

@@ -30,6 +30,8 @@ from raycons.runtime.state_machines.kv.objects import UNKNOWN_CLASS, Call, Statu
 from . import programs
 from .group import Group, call_of
 
+pytestmark = pytest.mark.slow
+
 HEAD = "import collections, dataclasses, enum, typing\nfrom enum import Enum, auto\n"
 SHOP = """
 class Shop:
@@ -192,7 +194,6 @@ def test_an_edited_default_of_a_named_function_takes_effect(run: Run) -> None:
     assert group.call("run", lambda fee: fee()) == 2
 
 
-@pytest.mark.slow
 def test_a_cache_in_a_class_constant_does_not_hide_its_edit(run: Run) -> None:
     more = """
     DAYS = pandas.DatetimeIndex(["{}-01-01"])
@@ -205,7 +206,6 @@ def test_a_cache_in_a_class_constant_does_not_hide_its_edit(run: Run) -> None:
     assert [group.query("year", member=member) for member in (0, 1)] == [2021, 2021]
 
 
-@pytest.mark.slow
 def test_a_class_that_a_library_makes_does_not_get_that_library_copied(run: Run) -> None:
     import pandas as pd
 
@@ -573,7 +573,6 @@ def test_a_package_that_is_built_on_the_copied_one_is_copied_too(run: Run) -> No
         assert group.call("has") and Group(shop).call("has")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", [SortedList, Counter])
 def test_a_class_of_a_library_can_be_the_state_machine(kind: type) -> None:
     group = Group(kind)

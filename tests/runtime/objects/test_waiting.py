@@ -137,6 +137,7 @@ def test_checking_conditions_takes_a_bounded_share_of_the_time() -> None:
     assert woken == tickets
 
 
+@pytest.mark.slow
 def test_an_upgrade_and_a_transfer_have_conditions_checked_again() -> None:
     class Always(Scheduler):
         def changes(self, seen: int) -> int:

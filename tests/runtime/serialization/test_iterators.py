@@ -53,6 +53,7 @@ def test_a_counter_has_the_bytes_that_it_had() -> None:
     assert dumps((itertools.count(7), {})) == stored("count(5)", 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("expression", EXPRESSIONS)
 def test_a_stored_iterator_continues_and_can_be_stored_again(expression: str) -> None:
     for steps in STEPS:

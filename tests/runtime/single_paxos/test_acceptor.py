@@ -74,6 +74,7 @@ def host(tmp_path: Path) -> Host:
     return Host(tmp_path)
 
 
+@pytest.mark.slow
 def test_what_was_answered_is_known_to_the_next_process(host: Host) -> None:
     nonce = host.make()
     assert host.ask(nonce, Prepare(LOW), Accept(PROPOSAL)) == [
@@ -83,6 +84,7 @@ def test_what_was_answered_is_known_to_the_next_process(host: Host) -> None:
     assert host.ask(nonce, Prepare(HIGH)) == [Promise(HIGH, PROPOSAL)]
 
 
+@pytest.mark.slow
 def test_nobody_is_answered_without_the_store_or_from_another(host: Host) -> None:
     assert host.ask(1, Prepare(LOW)) == [None]
     nonce = host.make()
@@ -94,6 +96,7 @@ def test_nobody_is_answered_without_the_store_or_from_another(host: Host) -> Non
         host.make()
 
 
+@pytest.mark.slow
 def test_a_damaged_store_is_never_served_again(host: Host) -> None:
     nonce = host.make()
     kept = host.store / "aside"
@@ -104,6 +107,7 @@ def test_a_damaged_store_is_never_served_again(host: Host) -> None:
     assert "db" in (directory.read_identity(host.store).retired or "")
 
 
+@pytest.mark.slow
 def test_a_disk_that_refuses_ends_the_process_before_it_answers(
     host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -130,6 +134,7 @@ def test_a_disk_that_refuses_ends_the_process_before_it_answers(
     assert host.ask(nonce, Prepare(LOW)) == [Promise(LOW, None)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", ["", "db"])
 def test_a_vacant_acceptor_gives_advice_for_a_synod(tmp_path: Path, lost: str) -> None:
     host = Host(tmp_path)

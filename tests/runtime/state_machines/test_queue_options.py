@@ -357,6 +357,7 @@ def test_a_repeated_request_for_many_items_gets_the_same_ones(work: Work) -> Non
     assert work.length() == (1, 0, 0)
 
 
+@pytest.mark.slow
 def test_one_command_handles_a_limited_number_of_items_each_with_its_own_id(work: Work) -> None:
     body = msgspec.msgpack.encode([Enqueue(JOBS, (b"a",) * 1000)] * 5)
     assert len(msgspec.msgpack.decode(work.apply(body), type=AnyResults)) == 4

@@ -3,6 +3,8 @@
 import shutil
 from pathlib import Path
 
+import pytest
+
 from raycons.runtime.store import directory
 from raycons.runtime.store.clones import has_stores, host_id_location, renew_host_id
 from raycons.runtime.store.host import host_id
@@ -22,6 +24,7 @@ def test_a_copy_is_distinguished_from_its_original_and_gets_its_own_id(tmp_path:
     assert [path.name for path in copy.iterdir()] == ["host-id"]
 
 
+@pytest.mark.slow
 def test_a_machine_that_holds_a_store_keeps_its_id(tmp_path: Path) -> None:
     assert not has_stores(tmp_path)
     made = directory.create(tmp_path, cluster_name="prod", cluster_id="u", replica=1)

@@ -51,6 +51,7 @@ def test_spaces_do_not_meet(store: Store) -> None:
     assert list(store.scan(Space.HISTORY, b"", LAST)) == [(b"k", b"\3")]
 
 
+@pytest.mark.slow
 def test_operations_of_a_batch_happen_in_their_order(store: Store) -> None:
     batch = Batch()
     batch.put(Space.LOG, b"a", b"1")
@@ -97,6 +98,7 @@ def test_scan_runs_in_key_order_both_ways(store: Store) -> None:
     assert keys_of(store.scan(Space.CURRENT, b"9", b"1", reverse=True)) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prefix", [b"a", b"a\xff", b"\0", b"\xfe\xff\xff"])
 def test_a_prefix_is_the_range_up_to_what_sorts_after_it(store: Store, prefix: bytes) -> None:
     inside = [prefix, prefix + b"\0", prefix + b"\xff\xff"]

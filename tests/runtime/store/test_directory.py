@@ -39,6 +39,7 @@ def rewrite_identity(path: Path, **fields: object) -> None:
     file.write_text(json.dumps(json.loads(file.read_text()) | fields))
 
 
+@pytest.mark.slow
 def test_a_store_is_made_once_and_opened_as_what_it_is(tmp_path: Path) -> None:
     made = create(tmp_path)
     held = directory.open(tmp_path, "prod", 1)
@@ -70,6 +71,7 @@ def test_a_store_is_never_made_over_another(tmp_path: Path) -> None:
     assert create(tmp_path, 2).nonce != create(tmp_path, 3).nonce
 
 
+@pytest.mark.slow
 def test_one_of_two_concurrent_creations_of_a_store_succeeds(tmp_path: Path) -> None:
     def attempt(_: int) -> directory.StoreIdentity | None:
         try:
@@ -101,6 +103,7 @@ def test_a_lost_database_is_not_made_anew(tmp_path: Path) -> None:
     held.close()
 
 
+@pytest.mark.slow
 def test_a_database_of_another_replica_is_refused(tmp_path: Path) -> None:
     create(tmp_path, 1)
     create(tmp_path, 2)
@@ -120,6 +123,7 @@ def test_a_directory_copied_under_another_id_is_refused(tmp_path: Path) -> None:
         directory.open(tmp_path, "prod", 2)
 
 
+@pytest.mark.slow
 def test_a_second_opening_fails_and_names_the_holder(tmp_path: Path) -> None:
     create(tmp_path)
     held = directory.open(tmp_path, "prod", 1)
@@ -224,6 +228,7 @@ def test_a_destroyed_store_is_no_store_even_if_a_crash_leaves_some_of_it(
     held.close()
 
 
+@pytest.mark.slow
 def test_find_lists_what_is_there_without_opening_it(tmp_path: Path) -> None:
     assert directory.find(tmp_path, "prod") == []
     for replica in (10, 9, 2):
@@ -238,6 +243,7 @@ def test_find_lists_what_is_there_without_opening_it(tmp_path: Path) -> None:
     held.close()
 
 
+@pytest.mark.slow
 def test_each_opening_is_counted_on_disk(tmp_path: Path) -> None:
     create(tmp_path)
     seen = []
@@ -300,12 +306,14 @@ def test_a_name_that_is_no_directory_is_refused(tmp_path: Path, name: str) -> No
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["prod", "team-a_2.test", "7"])
 def test_plain_names_are_fine(tmp_path: Path, name: str) -> None:
     create(tmp_path, name=name)
     assert len(directory.find(tmp_path, name)) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["prod", "replica-1", directory.DATABASE, "CURRENT", "1"])
 def test_a_path_that_cannot_be_read_does_not_count_as_missing(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -152,6 +152,7 @@ def test_tables_that_the_writer_deletes_meanwhile_are_no_damage(
     assert len(attempts) > 1
 
 
+@pytest.mark.slow
 def test_segments_that_the_writer_overwrites_meanwhile_are_no_damage(
     store: RocksStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -55,6 +55,7 @@ def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
     member.store.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("as_range", [True, False])
 def test_large_values_among_small_ones_are_freed_once_the_deletions_end(
     member: Member, as_range: bool
@@ -73,6 +74,7 @@ def test_large_values_among_small_ones_are_freed_once_the_deletions_end(
     assert [key for key, _ in member.state.scan(Table.CURRENT, b"a", b"c")] == kept
 
 
+@pytest.mark.slow
 def test_a_deletion_just_before_a_restart_is_freed_after_it(member: Member) -> None:
     member.fill(b"a/", 20)
     member.state.clear(Table.CURRENT, member.fill(b"b/", 100), b"c")
@@ -94,12 +96,14 @@ def test_deletions_that_never_end_are_freed_too(member: Member) -> None:
     assert member.is_due_after(0)
 
 
+@pytest.mark.slow
 def test_much_data_is_not_rewritten_for_a_little(member: Member) -> None:
     keys = member.fill(b"a/", 400)
     member.delete(keys[::20])
     assert not member.is_due_after(garbage.MAX_WAIT_S)
 
 
+@pytest.mark.slow
 def test_other_data_and_small_deletions_do_not_keep_a_large_one_on_disk(member: Member) -> None:
     others, doomed = member.fill(b"a/", 400), member.fill(b"b/", 20)
     member.delete(others[:1])

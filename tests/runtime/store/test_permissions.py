@@ -64,6 +64,7 @@ def test_only_its_user_can_read_a_new_root(root: Path) -> None:
     assert readable(root) == []
 
 
+@pytest.mark.slow
 def test_the_next_start_closes_what_earlier_releases_left_readable(root: Path) -> None:
     create(root)
     for path in (root, *root.rglob("*")):
@@ -82,6 +83,7 @@ def test_a_host_without_a_store_closes_its_marker(root: Path) -> None:
     assert readable(root) == []
 
 
+@pytest.mark.slow
 def test_a_root_with_recordings_of_a_synod_is_closed(root: Path) -> None:
     create(root)
     (root / "decree" / "recordings").mkdir(parents=True)
@@ -90,6 +92,7 @@ def test_a_root_with_recordings_of_a_synod_is_closed(root: Path) -> None:
     assert root.stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("other", ["notes.txt", "www/index.html"])
 def test_a_root_with_other_things_in_it_stays_open(root: Path, other: str) -> None:
     (root / other).parent.mkdir(parents=True)
@@ -100,6 +103,7 @@ def test_a_root_with_other_things_in_it_stays_open(root: Path, other: str) -> No
     assert set(readable(root)) == left
 
 
+@pytest.mark.slow
 def test_users_who_share_a_root_have_clusters_of_their_own(root: Path) -> None:
     create(root)
     root.chmod(0o1777)

@@ -297,6 +297,7 @@ def test_unlogged_batches_that_do_not_fit_are_an_error(small_disk: Path, size_mi
     store.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern", ["wal/1", "CURRENT", "MANIFEST-*", "*.sst", "LOG"])
 def test_an_open_store_names_a_deleted_file_that_it_needs(tmp_path: Path, pattern: str) -> None:
     store = RocksStore(tmp_path / "db")
@@ -314,6 +315,7 @@ def test_a_copy_in_the_place_of_an_open_store_is_not_its_files(tmp_path: Path) -
     store.close()
 
 
+@pytest.mark.slow
 def test_a_store_stays_readable_without_its_files_if_it_may_keep_them_open(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

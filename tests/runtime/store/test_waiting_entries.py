@@ -96,6 +96,7 @@ def test_a_crash_while_some_wait_leaves_all_that_was_written(tmp_path: Path, see
         again.close()
 
 
+@pytest.mark.slow
 def test_no_segment_of_the_log_is_written_over_while_entries_in_it_wait(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -50,6 +50,7 @@ def project(tmp_path: Path) -> Path:
     return folder
 
 
+@pytest.mark.slow
 def test_every_python_is_started_without_the_current_folder() -> None:
     package = Path(raycons.__file__).parent
     starts = re.compile(r'sys\.executable,|get_context\("(spawn|forkserver)"\)')

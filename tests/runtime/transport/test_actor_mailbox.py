@@ -127,6 +127,7 @@ def test_a_distant_actor_gets_more_calls_at_once(play: Play, rtt_s: float, calls
     play(scenario)
 
 
+@pytest.mark.slow
 def test_frames_keep_their_order_when_results_arrive_out_of_order(play: Play) -> None:
     async def scenario(factory: Any) -> None:
         pair, random = await Pair(factory).connect(), Random(1)

@@ -81,6 +81,7 @@ class Outage:
         return add_client
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transport", ["tcp", "actor"])
 def test_one_client_retries_per_pause(
     play: Play, monkeypatch: pytest.MonkeyPatch, transport: str
@@ -100,6 +101,7 @@ def test_one_client_retries_per_pause(
     play(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transport", ["tcp", "actor"])
 def test_all_clients_follow_the_first_without_a_pause(
     play: Play, monkeypatch: pytest.MonkeyPatch, transport: str

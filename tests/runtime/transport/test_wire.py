@@ -42,6 +42,7 @@ def test_frames_come_out_whole_however_the_stream_is_cut(
     assert parse([bytes([byte]) for byte in stream]) == sent
 
 
+@pytest.mark.slow
 @given(st.lists(frames, max_size=4), st.integers(1, HEADER_BYTES + MAX_BODY))
 def test_a_truncated_stream_gives_the_whole_frames_and_nothing_else(
     sent: list[tuple[int, int, int, bytes]], missing: int

@@ -108,6 +108,7 @@ def test_the_watch_proves_that_nothing_is_missed_or_repeated(
     assert (proof.holds, detail in proof.detail) == (shift == 0, True), proof.detail
 
 
+@pytest.mark.slow
 def test_the_watch_ignores_the_keys_of_other_workloads(members: GatewayCluster) -> None:
     url = members.gateway().url
 

@@ -53,6 +53,7 @@ def execute(seed: int) -> tuple[str | None, dict[str, int]]:
     return outcome.violation and outcome.violation.invariant, outcome.coverage
 
 
+@pytest.mark.slow
 def test_a_bare_quorum_makes_progress() -> None:
     for seed in range(3):
         violation, coverage = execute(seed)
@@ -130,6 +131,7 @@ def test_what_a_process_raises_that_the_healing_starts_is_a_violation(
     assert (broken.invariant, broken.step > 0, broken.time_s > 0.0) == (invariant, True, True)
 
 
+@pytest.mark.slow
 def test_a_group_that_needs_everybody_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quorum, "majority", lambda size: size)
     assert [execute(seed)[0] for seed in range(3)] == ["progress"] * 3

@@ -18,6 +18,7 @@ def test_an_event_takes_few_calls_in_a_run_of_usual_length() -> None:
     assert calls.count < MOST_CALLS * campaign.events
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 def test_replicas_keep_most_of_what_they_have_in_slots(protocol: str) -> None:
     """Beyond 30 names in an object's dictionary, each of its methods is looked for there first."""

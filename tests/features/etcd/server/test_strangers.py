@@ -214,6 +214,7 @@ def test_one_reply_may_exceed_the_limit() -> None:
         assert len(channel.unary_unary(ZEROS)(b"9000000", timeout=DEADLINE_S)) == 9_000_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loop", LOOPS)
 def test_a_flood_from_a_client_that_never_reads_ends(loop: str, dial: Dial) -> None:
     with running(loop) as fake_handlers:
@@ -223,6 +224,7 @@ def test_a_flood_from_a_client_that_never_reads_ends(loop: str, dial: Dial) -> N
         is_served(dial(fake_handlers.address, HELLO))
 
 
+@pytest.mark.slow
 def test_closing_does_not_wait_for_a_client_that_never_reads(dial: Dial) -> None:
     with running() as fake_handlers:
         dial(

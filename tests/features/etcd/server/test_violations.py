@@ -183,6 +183,7 @@ def test_opening_all_allowed_calls_and_cancelling_them_at_once_is_no_flood() -> 
     assert (wire.cancelled.qsize(), wire.session.closed) == (len(streams), False)
 
 
+@pytest.mark.slow
 def test_a_client_that_pings_and_never_reads_is_dismissed() -> None:
     wire = InMemorySession()
     wire.exchange(GREETING)

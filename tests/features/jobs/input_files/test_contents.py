@@ -40,6 +40,7 @@ def run(tmp_path: Path) -> Iterator[Run]:
         yield run
 
 
+@pytest.mark.slow
 def test_only_new_bytes_cost_a_call(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -80,6 +81,7 @@ def test_a_failure_is_not_copied(run: Run, tmp_path: Path) -> None:
         assert isinstance(run(errors="return")[0], UnicodeError) and "a" in read
 
 
+@pytest.mark.slow
 def test_a_version_replaces_the_fingerprint(run: Run) -> None:
     run(version=1)
     doubled = partial(run, function=partial(text_of, times=2), if_changed="redo")

@@ -64,6 +64,7 @@ CHANGES: dict[str, dict[str, Any]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("name", ["v{}", "{:05}-1f", "v{}.gz"])
 def test_only_appends_to_an_iceberg_table_are_accepted(

@@ -23,6 +23,7 @@ from raycons.features.jobs.input_files.tables.shards import ReadPlan, Shard
 from tests.features.jobs.input_files.tables import read, rows_of, write
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rows", "group"), [(0, 1), (3, 1), (1000, 1000), (1000, 70), (9000, 8500)]
 )

@@ -82,6 +82,7 @@ def test_maps_and_nested_ids_keep_their_values(batch_format: BatchFormat, column
     assert stored(to_batch(given, batch_format), given=given).to_pylist() == given.to_pylist()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch_format", ["numpy", "pandas"])
 @pytest.mark.parametrize("rows", [[0, 2], [1, 0, 2], [1, 1], [2]])
 @pytest.mark.parametrize(
@@ -113,6 +114,7 @@ def test_masks_are_tensors_too() -> None:
     assert np.array_equal(to_batch(stored({"x": masks})[1:], "numpy")["x"], masks[1:])
 
 
+@pytest.mark.slow
 def test_a_file_with_many_failed_rows_can_be_read() -> None:
     failures = tuple(Failure(at, "ValueError: " + "no " * 150) for at in range(30_000))
     codec, sink, footer = ParquetCodec(), io.BytesIO(), replace(FOOTER, failures=failures)
@@ -186,6 +188,7 @@ class Label(pydantic.BaseModel):
     entities: list[Entity]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("columns", "values"),
     [

@@ -57,6 +57,7 @@ def read_from_bucket(path: Path, shards: int, columns: list[str] | None) -> pa.T
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shards", [1, 7, 50])
 def test_only_the_selected_columns_are_downloaded(
     tmp_path: Path, requests: list[int], shards: int
@@ -141,6 +142,7 @@ def test_a_call_looks_up_the_names_of_a_wide_table_only_a_few_times() -> None:
     assert names.call_count <= 3
 
 
+@pytest.mark.slow
 def test_small_batches_share_the_encoding_for_their_digests(job: Job) -> None:
     with mock.patch.object(row_encoding, "_record", wraps=row_encoding._record) as encode:
         job.run(copy, batch_size=1, parallel=1)

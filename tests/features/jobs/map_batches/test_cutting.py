@@ -116,6 +116,7 @@ def test_consecutive_shards_decode_a_row_group_once(tmp_path: Path) -> None:
     assert spy.call_count == 1
 
 
+@pytest.mark.slow
 def test_a_job_gets_full_batches_from_a_file_with_few_large_rows(job: Job) -> None:
     write(job.source / "a.parquet", 300)
     job.run(copy, batch_size=64)

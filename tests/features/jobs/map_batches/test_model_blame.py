@@ -133,6 +133,7 @@ def test_attempts_limit_the_calls_that_may_have_had_an_effect(
     assert max(Counter(model.called).values()) == max(attempts, min(shard_rows, 2))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch_size", [1, 8, 60])
 @pytest.mark.parametrize("bad", [[27], [59], range(52, 60)], ids=str)
 def test_by_default_six_calls_may_have_had_an_effect(batch_size: int, bad: Iterable[int]) -> None:

@@ -113,6 +113,7 @@ def test_a_batch_that_times_out_in_its_only_attempt_fails_only_its_bad_row(job: 
     assert not job.run(ask_slowly, batch_size=4, attempts=1) and calls == [[5]]
 
 
+@pytest.mark.slow
 def test_a_batch_that_times_out_keeps_its_traceback(job: Job) -> None:
     bad.add(5)
     started = job.start(ask_slowly, batch_size=4, attempts=1)
@@ -203,6 +204,7 @@ def refuse(folder: Path, batch: Batch) -> Batch:
     raise GiveUp(f"wrong API key for {id}" if id else "too long")
 
 
+@pytest.mark.slow
 def test_a_pause_names_the_most_common_error(job: Job) -> None:
     with pytest.raises(JobPaused, match="most common error is GiveUp: wrong API key"):
         job.run(partial(refuse, job.source), batch_size=1, max_failed=4)

@@ -79,6 +79,7 @@ def batch() -> Iterator[Failed]:
         yield Failed(client)
 
 
+@pytest.mark.slow
 def test_a_rare_error_has_its_group_and_a_group_has_pages(batch: Failed) -> None:
     common, rare = batch.ask(error_groups, ALL, None)
     assert (common.count, common.error) == (126, "KeyError: 0")
@@ -92,6 +93,7 @@ def test_a_rare_error_has_its_group_and_a_group_has_pages(batch: Failed) -> None
     assert batch.numbers(2, COMMON, 21, selection=reordered) == [36]
 
 
+@pytest.mark.slow
 def test_a_group_or_a_unit_runs_again_alone_and_may_change_its_group(batch: Failed) -> None:
     raises[32] = OSError("disk")
     assert batch.change(retry_some, units_at(ALL, [32, 33])) == 1
@@ -107,6 +109,7 @@ def test_a_group_or_a_unit_runs_again_alone_and_may_change_its_group(batch: Fail
             units_at(ALL, [bad])
 
 
+@pytest.mark.slow
 def test_a_batch_of_an_earlier_release_has_the_same_groups(
     batch: Failed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -131,6 +134,7 @@ def test_a_batch_of_an_earlier_release_has_the_same_groups(
     assert all(batch.ask(lambda records: records.errors.of_pages([0, 1, 2])).values())
 
 
+@pytest.mark.slow
 def test_the_groups_beyond_the_limit_are_wider(
     batch: Failed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -139,6 +143,7 @@ def test_the_groups_beyond_the_limit_are_wider(
     assert batch.numbers(5, wider) == batch.numbers(5, RARE) == [1999]
 
 
+@pytest.mark.slow
 def test_a_rare_error_does_not_vanish_behind_messages_that_all_differ(batch: Failed) -> None:
     raises.update({n: OSError(f"cannot read {'a' * (n // 16)}") for n in range(0, TOTAL, 16)})
     batch.change(retry_failures, ALL)
@@ -162,6 +167,7 @@ def test_the_retry_of_one_unit_takes_none_from_a_retry_of_all_that_has_begun(bat
     assert batch.groups() == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("completed_by", ["the scheduler", "the next retry"])
 def test_a_retry_of_some_units_that_was_killed_is_completed(
     batch: Failed, completed_by: str, monkeypatch: pytest.MonkeyPatch

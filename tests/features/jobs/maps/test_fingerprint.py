@@ -159,6 +159,7 @@ def function_of(program: str, number: int) -> Any:
     return variables["f"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CHANGES)
 def test_what_decides_the_results_counts(name: str) -> None:
     first, again, other = (fingerprint(function_of(CHANGES[name], n)) for n in (1, 1, 2))

@@ -327,6 +327,7 @@ def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
         client.run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("death", [WorkerDied, UnattributedDeath])
 def test_a_unit_is_given_up_although_each_death_ends_the_scheduler(death: type[WorkerDied]) -> None:
     class Deadly(Threads):

@@ -416,6 +416,7 @@ def test_nothing_else_counts(programs: Programs, name: str) -> None:
     assert programs.in_worker(other) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["write('a', 'def g(): return 22')", "import a; a.K = 22"])
 def test_other_code_in_the_same_program_gets_other_workers(programs: Programs, change: str) -> None:
     main = f"{'import a' * ('a.K' in change)}\n{LAZY}\nstore(f)\nstore(f)\n{change}"
@@ -448,6 +449,7 @@ def test_a_module_that_was_edited_after_its_import_is_refused(
         programs.run({"main": main, "a": old})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", EDITS)
 def test_without_cached_bytecode_an_edit_is_noticed_or_has_no_effect(
     programs: Programs, monkeypatch: pytest.MonkeyPatch, name: str

@@ -190,6 +190,7 @@ def down_for(
     return function
 
 
+@pytest.mark.slow
 @SHAPES
 @pytest.mark.parametrize("error", [RuntimeError, ConnectionError])
 def test_scattered_bad_units_cost_only_their_attempts(shape: Any, error: Any) -> None:
@@ -219,6 +220,7 @@ def test_a_last_attempt_waits_for_a_healthy_worker(shape: Any, poison: set[int])
     assert (job.run(), job.failed, max(job.calls.values())) == ("", poison, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delay_s", [1.0, 600.0])
 @pytest.mark.parametrize("call_s", [0.01, 5.0])
 def test_after_a_broken_worker_scattered_bad_units_cost_few_others(
@@ -413,6 +415,7 @@ def test_attempts_limit_such_calls_of_a_batch_too(attempts: int) -> None:
     assert job.failed == {5}
 
 
+@pytest.mark.slow
 @SHAPES
 def test_a_revoked_key_pauses_the_job_but_a_forbidden_unit_does_not(shape: Any) -> None:
     job = Job(raising({*range(70, 9000)}, status(401)), 9000, **shape)
@@ -455,6 +458,7 @@ def test_a_rate_limit_in_a_rerun_fails_no_unit_after_forbidden_ones() -> None:
     assert (job.run(), job.failed) == ("", {*range(100)})
 
 
+@pytest.mark.slow
 def test_a_rate_limit_fails_no_unit_once_the_quota_of_a_rerun_is_back() -> None:
     def function(job: Job, process: Process, units: list[int]) -> None:
         if len(job.failed) < 5 or served[int(job.now / 60)] >= 10:

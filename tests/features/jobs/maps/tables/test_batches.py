@@ -75,6 +75,7 @@ def test_rows_follow_the_present_inputs_and_name_their_code(maps: Maps, tmp_path
         assert len({*versions[True]}) == len({*versions[False]}) == 1 < frame.version.nunique()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordered", [True, False])
 def test_items_are_pairs_in_any_order(maps: Maps, ordered: bool) -> None:
     inputs = [f"{n}{LONG * (n % 100 == 7)}" for n in range(400)]

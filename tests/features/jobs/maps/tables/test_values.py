@@ -110,6 +110,7 @@ CASES: list[tuple[list[Any], str, list[Any] | None]] = [
 ]  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("results", "kind", "expected"), CASES, ids=map(str, range(len(CASES))))
 def test_a_column_has_the_type_that_holds_all_values(
     results: list[Any], kind: str, expected: list[Any] | None
