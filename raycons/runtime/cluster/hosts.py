@@ -250,18 +250,21 @@ async def on_nodes(
     here = ray.get_runtime_context().get_node_id() if in_worker() else None
     # The tasks that a worker starts inherit its environment.
     environment = shipping.worker_runtime_env() if here is None else None
-    # Ray repeats a task whose call was lost, so `function` must be idempotent.
-    task = ray.remote(num_cpus=0, max_retries=2, runtime_env=environment or {})(function)
+    # Ray's own retries could come long after this call has given up, and destroy a new cluster.
+    task = ray.remote(num_cpus=0, max_retries=0, runtime_env=environment or {})(function)
+
+    async def ask(node: str) -> Any:
+        if node == here:  # saves a new process, which takes longer than all its work
+            return await asyncio.wrap_future(_HERE.submit(function, *arguments, node))
+        for _ in range(3):  # Ray may lose a call, so `function` must be idempotent
+            with contextlib.suppress(ray.exceptions.WorkerCrashedError):
+                return await task.options(**on_node(node)).remote(*arguments, node)
+        return None
 
     async def run(raylet: Mapping[str, Any]) -> Any:
         node = raylet["NodeID"]
-        if node == here:  # saves a new process, which takes longer than all its work
-            call = partial(function, *arguments, node)
-            answer = asyncio.get_running_loop().run_in_executor(_HERE, call)
-        else:
-            answer = task.options(**on_node(node)).remote(*arguments, node)
         try:
-            return await first_completed(answer, _watch_raylet(raylet, timeout_s or TASK_S))
+            return await first_completed(ask(node), _watch_raylet(raylet, timeout_s or TASK_S))
         except ray.exceptions.RayTaskError as error:
             raise unwrap_ray_error(error) from None  # the function's own error
         except ray.exceptions.RuntimeEnvSetupError as error:

@@ -30,9 +30,7 @@ def listen_locally(address: Address, backlog: int) -> socket.socket | None:
 
 def connect_locally(address: Address) -> socket.socket | None:
     """A connection to the listener for `address` on this host, if there is one of this user."""
-    if not LINUX:
-        return None
-    return connect_by_name(_name(address))
+    return connect_by_name(_name(address)) if LINUX else None
 
 
 def connect_by_name(name: str) -> socket.socket | None:

@@ -239,7 +239,7 @@ class Site:
         while True:
             await Pause(self.random.expovariate(2.0))
             if (CLIENT, request) in {
-                (to, each.request) for to, each in disks.sent if _is_answer(each)
+                (to, each.request) for to, each in disks.sent if type(each) is StatusReply
             }:
                 keys = [key for key, (index, _) in self._unconfirmed.items() if index <= awaited]
                 self._auditor.confirmed(claim, keys)
@@ -340,7 +340,3 @@ class Site:
 def _link(claim: Claim) -> Link:
     run, token, serial = claim.run, claim.token, claim.serial
     return Link(url=URL, run=run, token=token, serial=serial, archiver="", max_lag_s=MAX_LAG_S)
-
-
-def _is_answer(message: Any) -> bool:
-    return type(message) is StatusReply

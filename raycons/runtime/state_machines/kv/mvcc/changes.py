@@ -38,9 +38,7 @@ def validate_changes(asked: GetChanges, revision: int, compacted: int) -> Failed
     if asked.after < compacted:
         message = f"changes up to revision {compacted} are compacted: read the present state first"
         return Failed(FailureCode.COMPACTED, compacted, message)
-    if asked.after > revision:
-        return future_failure(asked.after, revision)
-    return None
+    return future_failure(asked.after, revision) if asked.after > revision else None
 
 
 def read_changes(
