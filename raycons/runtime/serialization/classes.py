@@ -27,13 +27,11 @@ _modules: set[str] = set()  # those of the functions that use stored values
 _module = b""  # the end of the name of this file as a module, as pickled values have it
 
 
-def needs_definition(kind: type) -> bool:
-    """Whether other processes cannot import the class."""
-    module = module_of(kind)
-    if module == MAIN:
-        return True
-    is_python = bool(kind.__flags__ & _HEAP_TYPE)
-    return is_python and resolve_qualname(module, kind.__qualname__) is not kind
+def needs_definition(code: Any) -> bool:
+    """Whether other processes cannot import the class, or the cached function."""
+    module, name = module_of(code), getattr(code, "__qualname__", "")
+    is_python = not isinstance(code, type) or bool(code.__flags__ & _HEAP_TYPE)
+    return module == MAIN or (is_python and resolve_qualname(module, name) is not code)
 
 
 def find_class(module: str, name: str, file: str = "") -> Any:

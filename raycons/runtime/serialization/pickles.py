@@ -12,6 +12,7 @@ Ray's own references are refused. They end with their Ray, and an ObjectRef with
 import functools
 import io
 import math
+import operator
 import pickle
 import sys
 from collections.abc import Callable
@@ -24,6 +25,7 @@ from raycons.runtime.serialization import classes, iterators, legacy_handles, ty
 from raycons.runtime.serialization.bytecode import check_pickle_version, with_python_version
 from raycons.runtime.serialization.origins import MAIN, module_of
 
+CACHED_FUNCTION = type(functools.cache(len))
 _FILE = b"\n# of "  # precedes a file name after a definition, which `pickle` ignores there
 _ATOMS = frozenset({int, float, str, bytes, bool, type(None)})
 
@@ -128,6 +130,12 @@ class DeferredCall:
         return self._reduced
 
 
+def reduce_cached(function: Any) -> tuple[Any, ...]:
+    """A cached function by value, with an empty cache. cloudpickle stores only its name."""
+    cache = DeferredCall(functools.partial(functools.lru_cache, **function.cache_parameters()))
+    return operator.call, (cache, function.__wrapped__)
+
+
 class ByValue:
     """An argument for Ray that arrives as `code`. Ray's own pickler fails on some annotations."""
 
@@ -184,6 +192,8 @@ def cloud_pickler() -> Any:
 def _for_any_annotations(base: Any) -> Any:
     class Pickler(base):  # type: ignore[misc]
         def reducer_override(self, part: Any) -> Any:
+            if isinstance(part, CACHED_FUNCTION) and classes.needs_definition(part):
+                return reduce_cached(part)
             return type_hints.reduce_annotated(super().reducer_override, part)
 
     return Pickler

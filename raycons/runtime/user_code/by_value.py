@@ -7,7 +7,6 @@ whole process, and completes what cloudpickle would refuse or lose.
 import contextlib
 import dataclasses
 import functools
-import operator
 import sys
 from collections.abc import Callable, Iterator
 from enum import Enum
@@ -19,11 +18,10 @@ import cloudpickle  # type: ignore[import-untyped]
 from raycons.runtime.serialization import type_hints
 from raycons.runtime.serialization.classes import resolve_qualname
 from raycons.runtime.serialization.origins import MAIN, module_of
-from raycons.runtime.serialization.pickles import DeferredCall
+from raycons.runtime.serialization.pickles import CACHED_FUNCTION, reduce_cached
 from raycons.util import thread_locks
 
 PROTOCOL = 5
-CACHED_FUNCTION = type(functools.cache(len))
 FUNCTIONS = (FunctionType, CACHED_FUNCTION)
 CODE = (type, ModuleType, *FUNCTIONS)
 
@@ -74,8 +72,7 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
         """Reduce a class, a function or a module."""
         name, is_own = _module_name(part), self._by_value(part)
         if isinstance(part, CACHED_FUNCTION) and (is_own or name == MAIN):
-            cache = DeferredCall(functools.partial(functools.lru_cache, **part.cache_parameters()))
-            return operator.call, (cache, part.__wrapped__)
+            return reduce_cached(part)
         with _pickled_by_value(name) if is_own else contextlib.nullcontext():
             if isinstance(part, ModuleType):
                 make, (_, *contents) = self.dispatch_table[ModuleType](part)
