@@ -185,11 +185,11 @@ def cloud_pickler() -> Any:
     Ray pickles the functions of tasks with it. A class in such a function and in a value stays one
     class only if the same copy pickles both.
     """
-    return _for_any_annotations(sys.modules.get("ray.cloudpickle", cloudpickle).CloudPickler)
+    return _extended_pickler(sys.modules.get("ray.cloudpickle", cloudpickle).CloudPickler)
 
 
 @functools.cache
-def _for_any_annotations(base: Any) -> Any:
+def _extended_pickler(base: Any) -> Any:
     class Pickler(base):  # type: ignore[misc]
         def reducer_override(self, part: Any) -> Any:
             if isinstance(part, CACHED_FUNCTION) and classes.needs_definition(part):
