@@ -22,8 +22,8 @@ _EXITING = 4  # PF_EXITING, among Linux's flags of a process
 
 
 def start_time(pid: int) -> int | None:
-    """A number that is higher for a process that started later; None if it ended, even if it is
-    not reaped.
+    """A number that is higher for a process that started later; None once its last thread has
+    ended and released its files and locks, even if it is not reaped.
     """
     if not LINUX:
         return _ask(pid, _started_us, None)
@@ -31,7 +31,7 @@ def start_time(pid: int) -> int | None:
         fields = _stat(pid)  # psutil adds the time of the boot, which changes with the clock
     except OSError:
         return None
-    return None if fields[0] == b"Z" else int(fields[19])
+    return None if fields[0] == b"Z" and int(fields[17]) <= 1 else int(fields[19])  # 17: threads
 
 
 def _started_us(process: Any) -> int | None:

@@ -16,6 +16,7 @@ import pytest
 import raycons
 from raycons.runtime.system import disks, processes
 from tests.runtime.system.mac import like_macos
+from tests.waiting import eventually
 
 Start = Callable[..., subprocess.Popen[str]]
 
@@ -222,6 +223,20 @@ def test_a_plain_sync_stands_in_only_where_the_full_one_is_not_offered(
         with pytest.raises(OSError, match="Input/output"):
             disks.sync_data(99)
     assert plain == [99] * synced
+
+
+@pytest.mark.usefixtures("processes")
+def test_a_process_lasts_until_its_last_thread_has_released_its_files() -> None:
+    # As after SIGKILL, while one thread still waits for the disk.
+    code = "import ctypes, threading, time; threading.Thread(target=time.sleep, args=[600]).start()"
+    code += "; ctypes.CDLL(None).pthread_exit(0)"
+    with subprocess.Popen([sys.executable, "-c", code]) as process:
+        try:
+            eventually(lambda: psutil.Process(process.pid).status() == psutil.STATUS_ZOMBIE)
+            assert processes.start_time(process.pid) is not None
+        finally:
+            process.kill()
+        eventually(lambda: processes.start_time(process.pid) is None)
 
 
 def test_a_process_keeps_its_start_time_when_the_clock_of_a_mac_is_set(
