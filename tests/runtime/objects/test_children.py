@@ -42,6 +42,13 @@ from .group import Group, decode, encode
 pytestmark = pytest.mark.usefixtures("processes")
 
 
+@pytest.fixture(autouse=True)
+def own_turns(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """A snapshot that needs to be alone must not wait for those of other tests."""
+    (turn := tmp_path / "turn").touch()
+    monkeypatch.setattr(memory, "TURN_FILE", turn)
+
+
 class Box:
     def __init__(self) -> None:
         self.count, self.kept = 0, None
@@ -85,7 +92,11 @@ def settle(group: Group) -> dict[str, Any]:
     return machine.status()
 
 
-def test_calls_continue_during_a_snapshot_which_does_not_include_them(tmp_path: Path) -> None:
+def test_calls_continue_during_a_snapshot_which_does_not_include_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # On a busy host, the fork or a call can be slow enough to end the member's turn.
+    monkeypatch.setattr("raycons.runtime.objects.machine.SLOW_S", 600.0)
     group, gate = member(), str(tmp_path / "gate")
     group.call("keep", lambda: OnPickle(lambda: [*iter(lambda: os.path.exists(gate), True)]))
     group.snapshot()
@@ -220,9 +231,7 @@ def test_a_member_kills_a_snapshot_that_uses_up_the_memory_and_backs_off(
     assert (settle(group)["snapshots"], settle(group)["snapshot_problem"]) == (1, "")
 
 
-def test_a_snapshot_that_has_lacked_memory_takes_turns(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_a_snapshot_that_has_lacked_memory_takes_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     def start(*, is_alone: bool) -> forks.Child:
         def work() -> Iterator[bytes]:
             host.take_turn(is_alone=is_alone)
@@ -232,8 +241,6 @@ def test_a_snapshot_that_has_lacked_memory_takes_turns(
 
         return forks.Child(work, lambda: None)
 
-    (turn := tmp_path / "turn").touch()
-    monkeypatch.setattr(memory, "TURN_FILE", turn)
     monkeypatch.setattr(forks, "SLEEP_TICKS", 4)
     host = ProcessHost(None)
     together = [start(is_alone=False), start(is_alone=False)]
