@@ -146,7 +146,6 @@ print(json.dumps({
 """
 
 
-@pytest.mark.quick
 def test_writes_items_and_schedules_outlive_the_leader_and_ray(sandbox: Sandbox) -> None:
     sandbox.json("up", "--name", "prod")
     with running_script(sandbox, WRITER) as writer:
