@@ -16,6 +16,7 @@ from collections import defaultdict
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from multiprocessing import util
+from pathlib import Path
 from typing import Any, Literal
 from zlib import crc32
 
@@ -24,6 +25,16 @@ import pytest
 Kind = Literal["own_processes", "pure", "shared_ray"]
 # The order in which they run. A worker that has joined its Ray stays in it, so that kind is last.
 KINDS: tuple[Kind, ...] = ("own_processes", "pure", "shared_ray")
+# All pure tests in these are slow. `make test` does not even import them, which takes seconds.
+SLOW_FOLDERS = (
+    "tests/dashboard/",
+    "tests/deploy/",
+    "tests/features/etcd/",
+    "tests/features/jobs/",
+    "tests/features/transactions/",
+    "tests/features/user_functions/",
+    "tests/lab/report/",
+)
 
 _EVENTS = frozenset({"os.fork", "os.forkpty", "os.posix_spawn", "os.system", "subprocess.Popen"})
 # The standard library asks these once in a process, in whichever test comes first.
@@ -63,13 +74,22 @@ def pytest_configure() -> None:
     os.register_at_fork(before=lambda: _note("fork"))
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    only_quick = config.option.markexpr in ("quick", "quick and not long")
+    is_slow = any(collection_path == config.rootpath / each for each in SLOW_FOLDERS)
+    return (only_quick and is_slow) or None
+
+
 @pytest.hookimpl(tryfirst=True)  # before -m selects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     _sample_cases(items)
     items.sort(key=lambda item: KINDS.index(kind(item)))
     for item in items:
         item.add_marker(kind(item))
-        if kind(item) == "pure" and not item.get_closest_marker("slow"):
+        if item.nodeid.startswith(SLOW_FOLDERS):
+            if item.get_closest_marker("quick"):
+                raise pytest.UsageError(f"{item.nodeid} cannot be quick: it is in SLOW_FOLDERS")
+        elif kind(item) == "pure" and not item.get_closest_marker("slow"):
             item.add_marker("quick")
 
 

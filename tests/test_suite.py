@@ -184,6 +184,16 @@ def test_fixtures_decide_what_a_test_may_do_and_when_it_runs(tmp_path: Path) -> 
 
 
 @pytest.mark.usefixtures("processes")
+def test_a_slow_folder_is_imported_and_run_only_with_the_rest(tmp_path: Path) -> None:
+    (folder := tmp_path / "tests/deploy").mkdir(parents=True)
+    (folder / "test_far.py").write_text("open('imported', 'w').close()\ndef test_far(): ...")
+    (tmp_path / "tests/test_near.py").write_text("def test_near(): ...")
+    assert [*outcomes(tmp_path, "-m", "quick and not long")] == ["near"]
+    assert not (tmp_path / "imported").exists()
+    assert [*outcomes(tmp_path, "-m", "not quick and not long")] == ["far"]
+
+
+@pytest.mark.usefixtures("processes")
 def test_all_cases_of_a_sampled_test_but_some_are_long(tmp_path: Path) -> None:
     (tmp_path / "test_sampled.py").write_text(SAMPLED)
     sample = outcomes(tmp_path, "-m", "not long")
