@@ -80,7 +80,7 @@ def class_attributes_not_restored(patch: Patch) -> None:
 @mutant("a member that is restoring has no state to read", session_queries)
 def query_during_the_restore(patch: Patch) -> None:
     """A member answers queries before it has replayed its journal."""
-    patch.edit(Queries._answer_all, " if self._may_answer() else ", " if True else ")
+    patch.edit(Queries._answer_all, " if is_free else ", " if True else ")
     patch.edit(Queries._answer, "self._lifecycle.phase is not READY", "False")
 
 

@@ -20,6 +20,7 @@ import raycons
 from raycons import aio
 from raycons.cli.clusters import status as status_command
 from raycons.cli.state_machine import skip_call
+from raycons.runtime.cluster.settings import TransportKind
 from raycons.runtime.cluster.supervision.membership import CHANGE_S
 from raycons.runtime.system import processes
 from tests.runtime.cluster.cluster_factory import ClusterFactory, is_healthy
@@ -292,6 +293,23 @@ def test_a_deadly_query_kills_only_one_member(
         assert trace.read_text() == "run " * runs
     assert (bank.deposit("ann"), bank.balance("ann")) == (2, 2)
     assert sum(map(processes.has_ended, pids)) == 1
+
+
+def test_a_deadly_query_kills_no_follower(
+    cluster_factory: ClusterFactory, tmp_path: Path, transport: TransportKind
+) -> None:
+    # A client that has lost the leader asks the followers, maybe before they have noticed.
+    cluster = cluster_factory.start(state_machine=Bank, transport=transport, client=PATIENT)
+    assert cluster.state_machine().deposit("ann") == 1
+    status = cluster.status()
+    follower = next(each for each in status.replicas if each.id != status.leader)
+    client = raycons.ClientSettings(timeout_s=30.0, only_member=follower.id)
+    with raycons.connect(cluster.name, client=client) as other:
+        bank = other.state_machine()
+        assert bank.balance("ann") == 1
+        with pytest.raises(raycons.Refused, match="the query audit has failed"):
+            bank.audit(str(tmp_path / "trace"))
+    assert not processes.has_ended(follower.pid)
 
 
 def test_callers_get_more_large_results_than_a_member_keeps_in_memory(

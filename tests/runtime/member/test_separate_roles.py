@@ -31,9 +31,13 @@ class Ports:
         self.sent.append(message)
 
 
+def follower() -> SimpleNamespace:
+    return SimpleNamespace(id=2, term=1, term_start=0, leader=1, configuration=Configuration((), 1))
+
+
 def test_only_one_due_command_is_forwarded_at_a_time() -> None:
     ports, unused = Ports(), UNUSED
-    replica = SimpleNamespace(term=1, term_start=0, leader=1, configuration=Configuration((), 1))
+    replica = follower()
     service = ReplicaService(
         replica, unused, unused, unused, unused, ports, unused, MemberSettings(), random=Random(1)
     )
@@ -51,7 +55,7 @@ def test_only_one_due_command_is_forwarded_at_a_time() -> None:
 
 def test_a_lost_change_of_the_members_does_not_keep_leases_from_ending() -> None:
     ports, unused = Ports(), UNUSED
-    replica = SimpleNamespace(term=1, term_start=0, leader=1, configuration=Configuration((), 1))
+    replica = follower()
     service = ReplicaService(
         replica, unused, unused, unused, unused, ports, unused, MemberSettings(), random=Random(1)
     )
@@ -63,7 +67,7 @@ def test_a_lost_change_of_the_members_does_not_keep_leases_from_ending() -> None
 
 def test_a_command_that_is_too_long_for_the_log_is_not_passed_on() -> None:
     ports, unused, settings = Ports(), UNUSED, MemberSettings()
-    replica = SimpleNamespace(term=1, term_start=0, leader=1, configuration=Configuration((), 1))
+    replica = follower()
     service = ReplicaService(
         replica,
         unused,

@@ -33,7 +33,7 @@ from raycons.runtime.objects.process.deaths import IN_SNAPSHOT
 from raycons.runtime.objects.process.process_host import ProcessHost
 from raycons.runtime.objects.saving import snapshots
 from raycons.runtime.state_machines.kv.commands import Range, RangeDone
-from raycons.runtime.state_machines.kv.objects import Checkpoint, Query
+from raycons.runtime.state_machines.kv.objects import Checkpoint, Query, Status
 from raycons.runtime.system import forks, memory, processes
 from tests.waiting import eventually
 
@@ -351,6 +351,17 @@ def test_a_deadly_retry_fails_alone_and_its_method_stays_isolated() -> None:
     for outcome in (failed, *wait(group, send(group, first_attempt))):
         with pytest.raises(raycons.Refused, match=r"query crash has failed.*SIGSEGV"):
             value(outcome)
+
+
+@pytest.mark.parametrize("busy_looks", [1, 2])
+def test_a_retry_stays_out_of_a_member_whose_copy_becomes_free_meanwhile(
+    busy_looks: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked = retry(group := member(), lambda _: os.getpid())
+    looks = iter([False] * busy_looks)  # then another thread ends the restore
+    monkeypatch.setattr(group.machines[0].queries, "_may_answer", lambda: next(looks, True))
+    [outcome] = send(group, asked)
+    assert outcome.status is Status.BUSY
 
 
 def test_after_a_failover_a_method_is_trusted_once_it_has_returned_in_a_child(

@@ -108,7 +108,7 @@ class ClientService:
         self.command_pacer = CommandPacer(state, ports, self._admit, self._is_pending)
         self.probes = ProbeSampler()
         self.copies = PeerCopies()
-        self._last_leader: ReplicaId = 0
+        self._last_leader: ReplicaId = replica.id
         self.led_until = -NEVER  # if it was the leader before
         self.gathered: list[Arrival] = []  # the commands for `propose_gathered`
         self.window = WindowShare()
@@ -195,8 +195,8 @@ class ClientService:
         self.copies.forget(peer)
 
     def leader_elected(self, term: Term, leader: ReplicaId) -> None:
-        """This member has learned of a leader."""
-        if self._user_code is not None and self._last_leader not in (0, leader):
+        """Clients that lose this leader ask the followers, so those distrust queries, too."""
+        if self._user_code is not None and leader != self._last_leader:
             self._user_code.distrust_queries()
         self._last_leader = leader
         self.announce_leader(term, leader)

@@ -1,7 +1,7 @@
 """Runs queries in a child process, where they can neither kill nor block the member.
 
 When a member fails, nobody knows whether a query has caused that, and its clients bring their
-queries to another one. So that member trusts no method for a few seconds, and after that only one
+queries to any other. So a follower or new leader trusts no method for a few seconds, then only one
 that has returned in a child. A method that has killed or blocked a child is never trusted again.
 One child runs all the queries that wait, because every client sends some after a failover.
 

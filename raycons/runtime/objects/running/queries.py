@@ -86,11 +86,12 @@ class Queries:
         if (kinds := {*map(type, queries)}) <= _ONLY_KEYS:
             return KeyValueMachine.query(self._keys, data)
         self.note_version()
-        if unless in kinds or (any(map(self.isolated.is_risky, queries)) and self._may_answer()):
+        is_free = self._may_answer()  # only once: another thread can free the copy meanwhile
+        if unless in kinds or (any(map(self.isolated.is_risky, queries)) and is_free):
             return b""
-        if kinds == _ONLY_QUERIES and (outcomes := self._run_together(queries)):
+        if is_free and kinds == _ONLY_QUERIES and (outcomes := self._run_together(queries)):
             return _encode(outcomes)
-        return self._answer_all(queries, {})
+        return self._answer_all(queries, {}, is_free and self._may_answer())
 
     def answer_later(self, data: bytes, reply: Notify) -> None:
         """Run the risky queries of a request in a child; a later step calls `reply`."""
@@ -102,7 +103,7 @@ class Queries:
             self._note_writing(cast(Query, each).method for each in writing)
             self.read_us = max(self.read_us, *(each.time_us for each in outcomes.values()))
             end = min(risky.keys() - outcomes.keys(), default=len(queries))
-            reply(self._answer_all(queries[:end], outcomes))
+            reply(self._answer_all(queries[:end], outcomes, self._may_answer()))
 
         self.isolated.add(cast(dict[int, Risky], risky), finish)
 
@@ -125,14 +126,13 @@ class Queries:
     def _run_together(self, queries: Any) -> list[CallOutcome]:
         """The usual case, in which the queries share the setup and the check for changes."""
         copy, comparison = self._copy, self._copy.comparison
-        if self._is_careful or not self._may_answer() or copy.instance is None:
+        if self._is_careful or copy.instance is None or comparison.is_stopped or comparison.differs:
             return []
-        is_refused = comparison.is_stopped or comparison.differs
-        return [] if is_refused else self._run(queries, copy.instance)
+        return self._run(queries, copy.instance)
 
-    def _answer_all(self, queries: Sequence[AnyQuery], known: Outcomes) -> bytes:
+    def _answer_all(self, queries: Sequence[AnyQuery], known: Outcomes, is_free: bool) -> bytes:
         results: list[Any] = []
-        room_bytes, answer = ANSWER_BYTES, self._answer if self._may_answer() else self._busy
+        room_bytes, answer = ANSWER_BYTES, self._answer if is_free else self._busy
         for position, asked in enumerate(queries):
             if room_bytes < 0:
                 break
