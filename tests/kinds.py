@@ -25,7 +25,7 @@ import pytest
 Kind = Literal["own_processes", "pure", "shared_ray"]
 # The order in which they run. A worker that has joined its Ray stays in it, so that kind is last.
 KINDS: tuple[Kind, ...] = ("own_processes", "pure", "shared_ray")
-# All pure tests in these are slow. `make test` does not even import them, which takes seconds.
+# Only `make test-rest` and `make test-full` collect these, because importing them takes seconds.
 SLOW_FOLDERS = (
     "tests/dashboard/",
     "tests/deploy/",

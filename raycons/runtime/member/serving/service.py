@@ -195,7 +195,7 @@ class ClientService:
         self.copies.forget(peer)
 
     def leader_elected(self, term: Term, leader: ReplicaId) -> None:
-        """Clients that lose this leader ask the followers, so those distrust queries, too."""
+        """A leader is known. Followers distrust queries, too: its clients ask them if it dies."""
         if self._user_code is not None and leader != self._last_leader:
             self._user_code.distrust_queries()
         self._last_leader = leader

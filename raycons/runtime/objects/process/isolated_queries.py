@@ -1,8 +1,8 @@
 """Runs queries in a child process, where they can neither kill nor block the member.
 
 When a member fails, nobody knows whether a query has caused that, and its clients bring their
-queries to any other. So a follower or new leader trusts no method for a few seconds, then only one
-that has returned in a child. A method that has killed or blocked a child is never trusted again.
+queries to the others. So followers and new leaders trust no method for a few seconds, and then only
+those that have returned in a child. A method that kills or blocks a child is never trusted again.
 One child runs all the queries that wait, because every client sends some after a failover.
 
 A query is answered from the state at the time of the fork, or later. That is after the moment at

@@ -86,7 +86,7 @@ class Queries:
         if (kinds := {*map(type, queries)}) <= _ONLY_KEYS:
             return KeyValueMachine.query(self._keys, data)
         self.note_version()
-        is_free = self._may_answer()  # only once: another thread can free the copy meanwhile
+        is_free = self._may_answer()  # False must hold, even if a thread frees the copy meanwhile
         if unless in kinds or (any(map(self.isolated.is_risky, queries)) and is_free):
             return b""
         if is_free and kinds == _ONLY_QUERIES and (outcomes := self._run_together(queries)):
